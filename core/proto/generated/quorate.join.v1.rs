@@ -48,14 +48,14 @@ pub struct SubmitRequest {
     #[prost(bytes = "bytes", tag = "12")]
     pub proof: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitReply {
     #[prost(oneof = "submit_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<submit_reply::Outcome>,
 }
 /// Nested message and enum types in `SubmitReply`.
 pub mod submit_reply {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Admitted(super::Admitted),
@@ -65,12 +65,14 @@ pub mod submit_reply {
         TryAgain(super::TryAgain),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Admitted {
     #[prost(bytes = "bytes", tag = "1")]
     pub certificate: ::prost::bytes::Bytes,
-    #[prost(message, optional, tag = "2")]
-    pub view: ::core::option::Option<MemberView>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub view: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub signature: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refused {

@@ -73,7 +73,11 @@ pub enum Expulsion {
 /// removed.
 pub async fn expulsion<R: Runtime>(view: &MemberView, node: NodeId) -> Option<Expulsion> {
     let pins = pins(view);
-    for (_, address) in view.peer_addresses() {
+    for (member, address) in view.peer_addresses() {
+        // An operator acts on the answer, so a worker has no say.
+        if view.members[&member].spare_only {
+            continue;
+        }
         match greet::<R>(&[address], view.cluster, &pins, node).await {
             // A recovery removes the lost members too.
             Some(hello) if hello.epoch > view.epoch.0 => {

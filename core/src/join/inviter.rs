@@ -135,15 +135,9 @@ impl Inviter {
     }
 
     /// Answers with what was signed; `None` when it could not be.
-    pub fn signed(&self, certificate: Option<Vec<u8>>, view: &MemberView) -> Box<SubmitReply> {
-        match certificate {
-            Some(certificate) => {
-                let admitted = Admitted {
-                    certificate: certificate.into(),
-                    view: Some(view.to_message()),
-                };
-                answer(Outcome::Admitted(admitted))
-            }
+    pub fn signed(&self, admitted: Option<Admitted>) -> Box<SubmitReply> {
+        match admitted {
+            Some(admitted) => answer(Outcome::Admitted(admitted)),
             None => try_again(NO_SIGNING_KEY),
         }
     }

@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::clock_skew::Gap;
 use super::line::JoinLine;
+use super::signed_answer;
 use super::token::Claim;
 use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::membership::address::Address;
@@ -398,7 +399,7 @@ impl Joiner {
 
     fn answered(&mut self, reply: SubmitReply, now: WallTime) -> Vec<Effect> {
         match reply.outcome {
-            Some(Outcome::Admitted(admitted)) => match self.check(admitted) {
+            Some(Outcome::Admitted(admitted)) => match self.check(&admitted) {
                 // The member that signed need not be the one that said hello. With this certificate
                 // others would refuse us.
                 Ok(membership) => {
@@ -435,7 +436,7 @@ impl Joiner {
 
     /// The answer came over a connection to a member, but what it says is checked all the same:
     /// this node would not notice a wrong certificate, but every peer would refuse it.
-    fn check(&self, admitted: Admitted) -> Result<Membership, &'static str> {
+    fn check(&self, admitted: &Admitted) -> Result<Membership, &'static str> {
         let attempt = self.attempt.as_ref().ok_or("nothing was asked")?;
         let key = PrivateKey::from_seed(*attempt.seed);
         let certificate = CertificateDer::from(admitted.certificate.to_vec());
@@ -446,11 +447,11 @@ impl Joiner {
         {
             return Err("the certificate is for another node");
         }
-        let mut view = MemberView::from_message(admitted.view.ok_or("there is no member view")?)
-            .map_err(|_| "the member view cannot be used")?;
-        // Any member can relay the answer, and only the certificate in it is signed. So the view is
-        // not believed when it names further CAs, or an index that no later view could exceed. A
-        // voter brings the rest over a connection that this CA vouches for.
+        let view = prost::Message::decode(admitted.view.clone()).ok();
+        let view = view.and_then(|view| MemberView::from_message(view).ok());
+        let mut view = view.ok_or("the member view cannot be used")?;
+        // Only the pinned CA vouches for the answer. A voter brings further CAs with its next view,
+        // which needs a higher index than this one.
         view.trusted.retain(|ca| {
             name::public_key(ca).is_ok_and(|key| self.line.pins.contains(&key.hash()))
         });
@@ -467,6 +468,13 @@ impl Joiner {
             .any(|ca| name::is_signed_by(&certificate, ca))
         {
             return Err("the certificate is not signed by the CA that the join line names");
+        }
+        let mut keys = view
+            .trusted
+            .iter()
+            .filter_map(|ca| name::public_key(ca).ok());
+        if !keys.any(|ca| signed_answer::is_signed_by(admitted, ca)) {
+            return Err("the member view is not signed by the CA that the join line names");
         }
         Ok(Membership {
             node: attempt.node,

@@ -9,6 +9,7 @@
 //! | `joiner.rs` | [`joiner::Joiner`]: the side that wants to join, as a pure machine |
 //! | `bootstrap.rs` | what the first node makes instead of joining |
 //! | `inviter.rs` | [`inviter::Inviter`]: the side that decides, as a pure machine |
+//! | `signed_answer.rs` | certificate and member view, which a relay cannot change |
 //! | `identity_files.rs` | what a join leaves on the disk |
 //! | `driver.rs` | carries the joiner's effects out over a runtime |
 //! | `service.rs` | what answers strangers, and has the leader decide |
@@ -45,6 +46,7 @@ pub mod inviter;
 pub mod joiner;
 pub mod line;
 pub mod service;
+pub mod signed_answer;
 pub mod token;
 
 pub use line::{JoinLine, LineError};

@@ -18,7 +18,9 @@ use crate::ids::NodeId;
 use crate::membership::Signer;
 use crate::membership::view::MemberView;
 use crate::proto::join::join_server::Join;
-use crate::proto::join::{HelloReply, HelloRequest, RelayedSubmit, SubmitReply, SubmitRequest};
+use crate::proto::join::{
+    Admitted, HelloReply, HelloRequest, RelayedSubmit, SubmitReply, SubmitRequest,
+};
 use crate::proto::store::{MemberAdmit, Token};
 use crate::runtime::{Instant, WallTime};
 use crate::tls::handshake::{Exporter, Peer};
@@ -56,12 +58,13 @@ pub trait Host: Send + Sync + 'static {
     /// Proposes an admission and waits until it is applied here.
     fn propose(&self, admission: MemberAdmit) -> impl Future<Output = Proposal> + Send;
 
-    /// Signs a certificate; none when the signing key is not here.
+    /// Signs a certificate and the answer with it; none when the signing key is not here.
     fn sign(
         &self,
         subject: NodeSubject,
         key: PublicKey,
-    ) -> impl Future<Output = Option<Vec<u8>>> + Send;
+        view: &MemberView,
+    ) -> impl Future<Output = Option<Admitted>> + Send;
 
     /// Lets the leader decide. `None` when no leader is known, or when it does not answer.
     fn relay(&self, request: RelayedSubmit) -> impl Future<Output = Option<SubmitReply>> + Send;
@@ -131,9 +134,8 @@ async fn decide_here<H: Host>(
                 inviter.proposed(host.propose(*admission).await)
             }
             (Effect::Sign { subject, key }, Some(inviter)) => {
-                let certificate = host.sign(subject, key).await;
                 let now = host.look_up(TokenId([0; 8])).await;
-                Effect::Reply(inviter.signed(certificate, &now.view))
+                Effect::Reply(inviter.signed(host.sign(subject, key, &now.view).await))
             }
             (Effect::Propose(_) | Effect::Sign { .. }, None) => {
                 Effect::Reply(try_again("nothing was decided"))

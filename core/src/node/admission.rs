@@ -11,9 +11,9 @@ use super::status_board::StatusBoard;
 use crate::join::clock_skew::Gap;
 use crate::join::inviter::{Leadership, Proposal};
 use crate::join::service::{Host, Known};
-use crate::join::{JoinLine, Token, TokenId, bootstrap};
-use crate::membership::{Address, addresses};
-use crate::proto::join::{RelayedSubmit, RoleWanted, SubmitReply};
+use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_answer};
+use crate::membership::{Address, MemberView, addresses};
+use crate::proto::join::{Admitted, RelayedSubmit, RoleWanted, SubmitReply};
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, MemberAdmit, TokenAdd, TokenRevoke};
 use crate::raft::proposer::ProposeError;
@@ -252,11 +252,17 @@ impl<R: Runtime> Host for Admission<R> {
         }
     }
 
-    async fn sign(&self, subject: NodeSubject, key: PublicKey) -> Option<Vec<u8>> {
-        let signed = bootstrap::sign::<R>(&self.signing_key.get()?, &subject, key);
-        signed
+    async fn sign(
+        &self,
+        subject: NodeSubject,
+        key: PublicKey,
+        view: &MemberView,
+    ) -> Option<Admitted> {
+        let authority = self.signing_key.get()?;
+        let certificate = bootstrap::sign::<R>(&authority, &subject, key)
             .inspect_err(|error| tracing::error!(%error, "a certificate could not be signed"))
-            .ok()
+            .ok()?;
+        Some(signed_answer::sign(&authority, certificate, view))
     }
 
     async fn relay(&self, request: RelayedSubmit) -> Option<SubmitReply> {

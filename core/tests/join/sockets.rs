@@ -11,13 +11,15 @@ use quorate::join::identity_files::IdentityFiles;
 use quorate::join::inviter::{Leadership, Proposal};
 use quorate::join::joiner::{Found, JoinFailure, Wish};
 use quorate::join::service::{Host, JoinService, Known};
-use quorate::join::{Claim, JoinLine, Token, TokenId};
+use quorate::join::{Claim, JoinLine, Token, TokenId, signed_answer};
 use quorate::membership::{Address, MemberView, SharedView, Signer};
 use quorate::node::access::AccessControl;
 use quorate::proto::join::join_client::JoinClient;
 use quorate::proto::join::join_server::JoinServer;
 use quorate::proto::join::submit_reply::Outcome;
-use quorate::proto::join::{HelloRequest, RelayedSubmit, RoleWanted, SubmitReply, SubmitRequest};
+use quorate::proto::join::{
+    Admitted, HelloRequest, RelayedSubmit, RoleWanted, SubmitReply, SubmitRequest,
+};
 use quorate::proto::store;
 use quorate::runtime::tokio::TokioRuntime as World;
 use quorate::runtime::{Instant, Listener, Runtime, TaskHandle, WallTime};
@@ -77,8 +79,15 @@ impl Host for Leader {
         Proposal::Admitted(member)
     }
 
-    async fn sign(&self, subject: NodeSubject, key: PublicKey) -> Option<Vec<u8>> {
-        sign::<World>(&self.founded.authority, &subject, key).ok()
+    async fn sign(
+        &self,
+        subject: NodeSubject,
+        key: PublicKey,
+        view: &MemberView,
+    ) -> Option<Admitted> {
+        let authority = &self.founded.authority;
+        let certificate = sign::<World>(authority, &subject, key).ok()?;
+        Some(signed_answer::sign(authority, certificate, view))
     }
 
     async fn relay(&self, _request: RelayedSubmit) -> Option<SubmitReply> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use quorate::join::inviter::{self, Facts, Inviter, Leadership, Proposal};
 use quorate::join::joiner::{Attempt, Effect, Found, Input, Joiner, Wish};
-use quorate::join::{JoinLine, Token, TokenId};
+use quorate::join::{JoinLine, Token, TokenId, signed_answer};
 use quorate::membership::{Address, MemberView, Signer};
 use quorate::proto::join::submit_reply::Outcome;
 use quorate::proto::join::{HelloReply, SubmitReply, SubmitRequest};
@@ -354,9 +354,9 @@ impl World {
                         .authority
                         .issue_node(&subject, key, Serial::from_secret([2; 16]), signed_at)
                         .unwrap();
-                    return *inviter
-                        .unwrap()
-                        .signed(Some(certificate.to_vec()), &self.view);
+                    let answer =
+                        signed_answer::sign(&self.authority, certificate.to_vec(), &self.view);
+                    return *inviter.unwrap().signed(Some(answer));
                 }
             };
         }

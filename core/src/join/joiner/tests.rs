@@ -16,8 +16,8 @@ fn authority(seed: u8) -> Authority {
 }
 
 /// Joins with a line that pins the CA of seed 1, up to an answer with a certificate of
-/// `signer`.
-fn join(signer: &Authority, view: &MemberView) -> Vec<Effect> {
+/// `signer`, which `relay` may change.
+fn join(signer: &Authority, view: &MemberView, relay: impl FnOnce(&mut Admitted)) -> Vec<Effect> {
     let line = JoinLine {
         addresses: vec![Address::parse("a:1").unwrap()],
         token: Token::from_secret([1; 32]),
@@ -48,10 +48,8 @@ fn join(signer: &Authority, view: &MemberView) -> Vec<Effect> {
         wall_ms: NOW.millis(),
         ..HelloReply::default()
     };
-    let admitted = Admitted {
-        certificate: certificate.to_vec().into(),
-        view: Some(view.to_message()),
-    };
+    let mut admitted = signed_answer::sign(signer, certificate.to_vec(), view);
+    relay(&mut admitted);
     let reply = SubmitReply {
         outcome: Some(Outcome::Admitted(admitted)),
     };
@@ -76,15 +74,40 @@ fn a_relay_can_name_no_other_ca_and_no_index_of_its_own() {
     let trusted = vec![forged.certificate().clone(), genuine.certificate().clone()];
     let mut view = MemberView::empty(CLUSTER, Epoch(1), trusted);
     view.index = LogIndex(u64::MAX);
-    let effects = join(&genuine, &view);
+    let effects = join(&genuine, &view, |_| ());
     let [Effect::Store(membership)] = effects.as_slice() else {
         panic!("{effects:?}");
     };
     assert_eq!(membership.view.trusted, [genuine.certificate().clone()]);
     assert_eq!(membership.view.index, LogIndex(50));
-    let effects = join(&forged, &view);
+    let effects = join(&forged, &view, |_| ());
     assert!(
         matches!(effects[..], [Effect::Fail(JoinFailure::BadAnswer(_))]),
         "{effects:?}"
     );
+}
+
+#[test]
+fn a_relay_cannot_change_the_members() {
+    let genuine = authority(1);
+    let view = MemberView::empty(CLUSTER, Epoch(1), vec![genuine.certificate().clone()]);
+    let mut other = view.clone();
+    other.leader = Some(NodeId(666));
+    let earlier = signed_answer::sign(&genuine, b"another node's".to_vec(), &other);
+    let changes: [&dyn Fn(&mut Admitted); 4] = [
+        &|answer| answer.view = earlier.view.clone(),
+        &|answer| answer.signature.clear(),
+        &|answer| *answer = signed_answer::sign(&authority(2), answer.certificate.to_vec(), &other),
+        &|answer| {
+            answer.view = earlier.view.clone();
+            answer.signature = earlier.signature.clone();
+        },
+    ];
+    for change in changes {
+        let effects = join(&genuine, &view, change);
+        let [Effect::Fail(JoinFailure::BadAnswer(reason))] = effects[..] else {
+            panic!("{effects:?}");
+        };
+        assert!(reason.contains("view is not signed"), "{reason}");
+    }
 }
