@@ -370,7 +370,7 @@ impl<R: Runtime> LeaseKeeper<R> {
         Ok(Some(R::now()))
     }
 
-    /// Writes down how much time long leases have left.
+    /// Writes down how much time leases have left, for the next leader.
     async fn checkpoint(&self) -> Result<(), EtcdError> {
         // A renewal that takes a checkpoint back goes first. The next round tries again.
         let Ok(_order) = self.checkpoints.try_write() else {

@@ -4,7 +4,11 @@
 //! time to live again, unless a *checkpoint* in the log says how much is left. The leader writes
 //! one for a long lease that nobody has renewed for a while. Without them, a lease would never
 //! expire in a cluster whose leaders change often. The first renewal after a checkpoint has to take
-//! it back in the log before the client is answered. Clients that renew in time never cause one.
+//! it back in the log before the client is answered.
+//!
+//! A leader may not last as long as that while. So it also writes checkpoints for the leases that
+//! it has inherited, short ones too, until they are renewed: after four seconds, and then at
+//! growing intervals. Clients that renew in time cause checkpoints only after a change of leaders.
 //!
 //! Time counts only while clients are able to renew. [`LeaseClock::serve`] says how a leader that
 //! was suspended, or that had no quorum, gives the time back.
@@ -26,14 +30,17 @@ const ROUND: Duration = Duration::from_secs(1);
 /// After a silence of this length the leader gives time back.
 const STANDSTILL: Duration = Duration::from_secs(2);
 
-/// How often checkpoints are written. Those of one round are one command.
+/// How long a new leader waits with its first checkpoints. Then the interval doubles.
+const FIRST_CHECKPOINT_ROUND: Duration = Duration::from_secs(4);
+
+/// The longest interval between checkpoints. Those of one round are one command.
 const CHECKPOINT_ROUND: Duration = Duration::from_secs(30);
 
 /// The most time that a lease loses from one checkpoint to the next.
 const CHECKPOINT_STEP: Duration = Duration::from_secs(300);
 
-/// A lease that has less than this left, as the log knows it, gets no checkpoint any more. It ends
-/// soon.
+/// A lease that has less than this left, as the log knows it, ends soon. It gets a checkpoint only
+/// from a leader that inherits it.
 const CHECKPOINT_LEAST: Duration = Duration::from_secs(120);
 
 /// The deadlines of all leases. Every method takes the present time as an argument.
@@ -43,6 +50,7 @@ pub struct LeaseClock {
     by_deadline: BTreeSet<(Instant, LeaseId)>,
     /// The last moment at which clients were certainly able to renew.
     served: Instant,
+    started: Instant,
     next_checkpoint: Instant,
 }
 
@@ -52,6 +60,8 @@ struct Deadline {
     expires: Instant,
     /// Its revocation is on the way, so it cannot be renewed any more.
     is_ending: bool,
+    /// An earlier leader granted or renewed it last.
+    is_inherited: bool,
     /// What a checkpoint says, or will say when it is committed. The next leader starts the lease
     /// with it.
     checkpoint: Option<Duration>,
@@ -62,11 +72,18 @@ impl Deadline {
         seconds(self.ttl_seconds)
     }
 
-    /// Whether the next leader would give the lease much more time than it has.
-    fn needs_checkpoint(&self, now: Instant) -> bool {
+    /// Whether the next leader would give the lease much more time than it has. This leader has
+    /// counted for `tenure`.
+    fn needs_checkpoint(&self, now: Instant, tenure: Duration) -> bool {
         let known = self.checkpoint.unwrap_or_else(|| self.ttl());
-        let step = CHECKPOINT_STEP.min(known / 2);
-        !self.is_ending && known >= CHECKPOINT_LEAST && self.expires.since(now) + step <= known
+        let step = if self.is_inherited {
+            tenure / 3
+        } else if known >= CHECKPOINT_LEAST {
+            known / 2
+        } else {
+            return false;
+        };
+        !self.is_ending && self.expires.since(now) + step.min(CHECKPOINT_STEP) <= known
     }
 }
 
@@ -103,10 +120,14 @@ impl LeaseClock {
             leases: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
             served: now,
-            next_checkpoint: now + CHECKPOINT_ROUND,
+            started: now,
+            next_checkpoint: now + FIRST_CHECKPOINT_ROUND,
         };
         for lease in leases {
             clock.apply(LeaseChange::Granted(lease), now);
+        }
+        for lease in clock.leases.values_mut() {
+            lease.is_inherited = true;
         }
         clock
     }
@@ -126,6 +147,7 @@ impl LeaseClock {
                         ttl_seconds: lease.ttl_seconds,
                         expires: now + left,
                         is_ending: false,
+                        is_inherited: false,
                         checkpoint,
                     };
                     self.set(lease.id, deadline);
@@ -151,8 +173,12 @@ impl LeaseClock {
             None => Renewal::Unknown,
             Some(lease) if lease.is_ending => Renewal::Ending,
             Some(lease) => {
-                let expires = now + lease.ttl();
-                self.set(id, Deadline { expires, ..lease });
+                let renewed = Deadline {
+                    expires: now + lease.ttl(),
+                    is_inherited: false,
+                    ..lease
+                };
+                self.set(id, renewed);
                 Renewal::Renewed {
                     ttl_seconds: lease.ttl_seconds,
                     has_checkpoint: lease.checkpoint.is_some(),
@@ -174,8 +200,9 @@ impl LeaseClock {
         if now < self.next_checkpoint {
             return Vec::new();
         }
+        let tenure = now.since(self.started);
         let due = self.leases.iter_mut();
-        let due = due.filter(|(_, lease)| lease.needs_checkpoint(now));
+        let due = due.filter(|(_, lease)| lease.needs_checkpoint(now, tenure));
         let written: Vec<_> = due
             .take(most)
             .map(|(id, lease)| {
@@ -189,7 +216,7 @@ impl LeaseClock {
             })
             .collect();
         if written.len() < most {
-            self.next_checkpoint = now + CHECKPOINT_ROUND;
+            self.next_checkpoint = now + tenure.min(CHECKPOINT_ROUND);
         }
         written
     }
@@ -371,7 +398,9 @@ mod tests {
 
     #[test]
     fn a_long_lease_gets_checkpoints_until_it_is_renewed() {
-        let mut clock = LeaseClock::start([lease(1, 1000), lease(2, 60)], START);
+        let mut clock = LeaseClock::start([], START - CHECKPOINT_ROUND);
+        clock.apply(LeaseChange::Granted(lease(1, 1000)), START);
+        clock.apply(LeaseChange::Granted(lease(2, 60)), START);
         let mut written = Vec::new();
         for second in 0..1000 {
             let due = clock.checkpoint(at(second), 9);

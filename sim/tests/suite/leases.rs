@@ -24,6 +24,8 @@ use super::secs;
 
 over_both_engines![
     lease_ends_though_leaders_change,
+    short_lease_ends_though_no_leader_lasts_as_long,
+    lease_is_renewed_through_a_node_whose_disk_stands_still,
     renewal_after_a_checkpoint_counts_for_the_next_leader,
     lease_outlives_a_suspended_machine,
     lease_is_renewed_though_the_disk_stands_still,
@@ -114,6 +116,36 @@ fn lease_ends_though_leaders_change<E: Engine>() {
         assert!(is_alive(cluster), "it was granted for longer");
         cluster.advance(secs(60));
         assert!(!is_alive(cluster), "its time is over");
+        cluster.assert_sound();
+    });
+}
+
+fn short_lease_ends_though_no_leader_lasts_as_long<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
+        grant(cluster, 30);
+        for tenure in 1..=7 {
+            cluster.advance(secs(8));
+            change_leader(cluster);
+            assert!(tenure > 2 || is_alive(cluster), "it was granted for longer");
+        }
+        assert!(!is_alive(cluster), "it was granted 70 s ago");
+        cluster.assert_sound();
+    });
+}
+
+/// The client knows one node only. That node leads in the first round, and follows in the second.
+fn lease_is_renewed_through_a_node_whose_disk_stands_still<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
+        grant(cluster, 10);
+        for leads in [true, false] {
+            assert_eq!(cluster.leader() == Some(1), leads);
+            let _ = cluster.world().stall_disk(HostId::new(1), secs(30));
+            let _ = cluster.put_patiently(2, "key", "value", secs(1));
+            for round in 0..12 {
+                assert_eq!(renew(cluster), Some(10), "leads: {leads}, round {round}");
+                cluster.advance(secs(3));
+            }
+        }
         cluster.assert_sound();
     });
 }
