@@ -2,6 +2,8 @@
 //!
 //! Passwords are hashed and compared on the node that is asked. The log has only hashes.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use tonic::Status;
 
 use super::backend::Backend;
@@ -142,13 +144,15 @@ pub(super) async fn user_add<R: Runtime, B: Backend>(
     Ok(AuthUserAddResponse { header })
 }
 
-/// After a change to an empty password nobody can log in with one.
+/// As in etcd, a request without a password may bring a bcrypt hash in base64. With neither, the
+/// user cannot log in with a password any more.
 pub(super) async fn user_change_password<R: Runtime, B: Backend>(
     backend: &B,
     request: AuthUserChangePasswordRequest,
 ) -> Result<AuthUserChangePasswordResponse, Status> {
     let password_hash = if request.password.is_empty() {
-        Vec::new()
+        let decoded = STANDARD.decode(&request.hashed_password);
+        decoded.map_err(|_| Status::unknown(NO_PASSWORD))?
     } else {
         hash::<R, B>(backend, request.password).await?
     };

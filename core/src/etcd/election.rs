@@ -9,11 +9,12 @@ use tonic::Status;
 use super::backend::Backend;
 use super::convert::header;
 use super::kv::txn;
-use super::queue::{Place, check_brief, created_at, operation, owner};
+use super::queue::{Place, check_brief, created_at, is_changed, next_event, operation, owner};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, ResponseHeader, TxnRequest};
+use crate::proto::mvccpb::{Event, KeyValue};
 use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
@@ -29,7 +30,6 @@ pub(super) async fn campaign<R: Runtime, B: Backend>(
     backend: Arc<B>,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    check_brief(&request)?;
     let CampaignRequest { name, lease, value } = request;
     let taking = Place::<R, B>::take(&backend, name.clone(), lease, value.clone());
     let (mut place, said) = taking.await?;
@@ -89,7 +89,7 @@ pub(super) async fn leader<B: Backend>(
     backend: Arc<B>,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
-    let (owner, seen) = owner(backend.as_ref(), &request.name).await?;
+    let (owner, seen) = owner(backend.as_ref(), &request.name, None).await?;
     let owner = owner.ok_or_else(|| Status::unknown(NO_LEADER))?;
     Ok(LeaderResponse {
         header: header(backend.as_ref(), seen),
@@ -123,12 +123,15 @@ fn no_leader_key() -> Status {
 /// Tells each leader, and each change of what it says.
 pub(super) fn observe<B: Backend>(
     backend: Arc<B>,
-    request: LeaderRequest,
-) -> Result<impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static, Status> {
+    request: &LeaderRequest,
+) -> Result<impl Stream<Item = Result<LeaderResponse, Status>> + Send + use<B>, Status> {
+    check_brief(&request.name)?;
     let feed = backend.feed().ok_or(EtcdError::Stopped)?;
     let observer = Observer {
         backend,
-        name: request.name,
+        // A slice would keep the whole request in memory.
+        name: Bytes::copy_from_slice(&request.name),
+        seen: None,
         subscription: feed.subscribe(),
         told: Revision(0),
     };
@@ -142,6 +145,8 @@ struct Observer<B> {
     backend: Arc<B>,
     name: Bytes,
     subscription: Subscription,
+    /// The revision at which the leader was read last.
+    seen: Option<Revision>,
     /// The revision of what was told last.
     told: Revision,
 }
@@ -149,7 +154,8 @@ struct Observer<B> {
 impl<B: Backend> Observer<B> {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
         loop {
-            let (owner, seen) = owner(self.backend.as_ref(), &self.name).await?;
+            let (owner, seen) = self.after_next_change().await?;
+            self.seen = Some(seen);
             if let Some(owner) = owner.filter(|owner| owner.mod_revision != self.told.0) {
                 self.told = Revision(owner.mod_revision);
                 return Ok(LeaderResponse {
@@ -157,13 +163,20 @@ impl<B: Backend> Observer<B> {
                     kv: Some(owner),
                 });
             }
-            while self.subscription.head() <= seen {
-                tokio::select! {
-                    biased;
-                    changed = self.subscription.feed().wakeups().changed() => changed.map_err(|_closed| EtcdError::Stopped)?,
-                    () = self.backend.leader_lost() => return Err(EtcdError::NoLeader.into()),
-                }
-            }
         }
+    }
+
+    /// The leader after the next change of the queue, and the revision of that change. An observer
+    /// that is new, or further behind than the feed or history reach, gets the present leader.
+    async fn after_next_change(&mut self) -> Result<(Option<KeyValue>, Revision), Status> {
+        let (backend, name) = (self.backend.as_ref(), &self.name);
+        let is_awaited = |event: &Event| is_changed(name, event);
+        if let Some(seen) = self.seen
+            && let Some(at) = next_event(backend, &mut self.subscription, seen, is_awaited).await?
+            && let Ok(then) = owner(backend, name, Some(at)).await
+        {
+            return Ok(then);
+        }
+        owner(backend, name, None).await
     }
 }

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::backend::Backend;
 use super::kv::delete_range;
-use super::queue::{Place, check_brief};
+use super::queue::Place;
 use crate::proto::etcdserverpb::DeleteRangeRequest;
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::runtime::Runtime;
@@ -19,7 +19,6 @@ pub(super) async fn lock<R: Runtime, B: Backend>(
     backend: Arc<B>,
     request: LockRequest,
 ) -> Result<LockResponse, Status> {
-    check_brief(&request)?;
     let taking = Place::<R, B>::take(&backend, request.name, request.lease, Bytes::new());
     let (mut place, _) = taking.await?;
     let header = place.wait().await?;

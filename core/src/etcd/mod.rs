@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `backend.rs` | [`Backend`]: what the services need of a node |
 //! | `guard.rs` | who may make a call, and what each client may do with the node |
+//! | `require_leader.rs` | calls that end when the node has no leader |
 //! | `kv.rs` | range, put, delete, transactions, compaction |
 //! | `read_txn.rs` | read-only transactions |
 //! | `range_stream.rs` | a range in pieces |
@@ -44,6 +45,7 @@ mod password;
 mod queue;
 mod range_stream;
 mod read_txn;
+mod require_leader;
 mod snapshot;
 mod watch;
 mod watch_metrics;
@@ -62,7 +64,8 @@ use gateway::Gateway;
 use guard::{Claim, Right, admit};
 pub use kv::MAX_REQUEST_BYTES;
 use metrics_page::ServiceMetrics;
-use watchers::Watchers;
+use require_leader::Leader;
+use watchers::{WatchBudget, Watchers};
 
 use crate::etcd_error::EtcdError;
 use crate::etcd_file::STORAGE_VERSION;
@@ -119,8 +122,7 @@ pub struct ClientApi<R, B> {
     backend: Arc<B>,
     limits: Arc<Limits>,
     snapshots: Arc<Semaphore>,
-    /// One permit for each byte that watchers may take.
-    watcher_bytes: Arc<Semaphore>,
+    watch_budget: WatchBudget,
     metrics: ServiceMetrics,
     gateway: Gateway,
     runtime: PhantomData<fn() -> R>,
@@ -133,7 +135,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             backend,
             limits: Arc::new(Limits::new(BOUNDS)),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS)),
-            watcher_bytes: Arc::new(Semaphore::new(watchers::MOST_BYTES)),
+            watch_budget: WatchBudget::new(),
             metrics: ServiceMetrics::new(),
             gateway: Gateway::new(),
             runtime: PhantomData,
@@ -175,7 +177,8 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
         connection: &Connection<P>,
         request: Request,
     ) -> http::Response<Body> {
-        if requires_leader(&request) && self.backend.leader().is_none() {
+        let leader = Leader::of(&request);
+        if leader == Leader::Required && self.backend.leader().is_none() {
             return tonic::Status::from(EtcdError::NoLeader).into_http();
         }
         let (limits, holding) = (&self.limits, &connection.holding);
@@ -222,11 +225,15 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
         // In etcd, Lock and Election are clients of the store, and their errors have no code.
         macro_rules! recipe {
             ($call:expr) => {
+                recipe!($call, |_| Ok(()))
+            };
+            ($call:expr, $inspect:expr) => {
                 match admit(&self.backend, &claim, Right::User).await {
                     Ok(backend) => {
                         let backend = Arc::new(backend);
                         let call = async |message| $call(backend, message).await.map_err(uncoded);
-                        grpc::unary::<R, _, _, _>(request, limits, holding, call).await
+                        grpc::inspected::<R, _, _, _>(request, limits, holding, $inspect, call)
+                            .await
                     }
                     Err(error) => uncoded(error.into()).into_http(),
                 }
@@ -244,13 +251,8 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
                 grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
             }
             "/etcdserverpb.Watch/Watch" => {
-                let leader = if requires_leader(&request) {
-                    watch::Leader::Required
-                } else {
-                    watch::Leader::NotRequired
-                };
                 let backend = Arc::new(admitted!(Watcher));
-                let watchers = Watchers::new(Arc::clone(&self.watcher_bytes));
+                let watchers = Watchers::new(self.watch_budget.clone());
                 let metrics = self.metrics.watches.stream();
                 bidirectional::<R, _, _, _>(request, limits, holding, |requests| {
                     watch::watch(backend, requests, leader, watchers, metrics)
@@ -261,19 +263,21 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             "/etcdserverpb.Lease/LeaseKeepAlive" => {
                 let backend = Arc::new(admitted!(User));
                 bidirectional::<R, _, _, _>(request, limits, holding, |requests| {
-                    lease::keep_alive(backend, requests)
+                    lease::keep_alive(backend, requests, leader)
                 })
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => unary!(User, lease::time_to_live),
             "/etcdserverpb.Lease/LeaseLeases" => unary!(User, lease::leases),
-            "/v3lockpb.Lock/Lock" => recipe!(lock::lock::<R, _>),
+            "/v3lockpb.Lock/Lock" => recipe!(lock::lock::<R, _>, queue::check_brief),
             "/v3lockpb.Lock/Unlock" => recipe!(lock::unlock),
-            "/v3electionpb.Election/Campaign" => recipe!(election::campaign::<R, _>),
+            "/v3electionpb.Election/Campaign" => {
+                recipe!(election::campaign::<R, _>, queue::check_brief)
+            }
             "/v3electionpb.Election/Proclaim" => recipe!(election::proclaim),
             "/v3electionpb.Election/Leader" => recipe!(election::leader),
             "/v3electionpb.Election/Observe" => {
                 let backend = Arc::new(admitted!(User));
-                let call = async move |message| election::observe(backend, message);
+                let call = async move |message| election::observe(backend, &message);
                 grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
             }
             "/v3electionpb.Election/Resign" => recipe!(election::resign),
@@ -298,7 +302,8 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
                 let Ok(slot) = slot else {
                     return tonic::Status::from(EtcdError::TooManyRequests).into_http();
                 };
-                let call = async move |_: SnapshotRequest| snapshot::snapshot(backend, slot).await;
+                let call =
+                    async move |_: SnapshotRequest| snapshot::snapshot::<R, _>(backend, slot).await;
                 grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
             }
             "/etcdserverpb.Cluster/MemberList" => unary!(User, cluster::member_list),
@@ -330,14 +335,6 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             path => unknown(path),
         }
     }
-}
-
-/// Whether the caller wants an error from a node that has no leader.
-fn requires_leader(request: &Request) -> bool {
-    request
-        .headers()
-        .get("hasleader")
-        .is_some_and(|value| value == "true")
 }
 
 impl<R: Runtime, B: Backend, P: ProvenUser> Handler<P> for ClientApi<R, B> {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::backend::Backend;
-use super::convert::read_failed;
+use super::convert::{read_failed, uncoded};
 use super::kv::{propose, txn};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
@@ -24,7 +24,7 @@ use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest,
 };
-use crate::proto::mvccpb::{KeyValue, event::EventType};
+use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
 use crate::proto::store::{LeaseGrant, command::Body};
 use crate::runtime::Runtime;
 use crate::state::{Subscription, Total};
@@ -63,9 +63,9 @@ pub(super) struct Place<R: Runtime, B: Backend> {
 
 /// Rejects large requests: a call that waits for its turn would keep others out of the memory for
 /// requests.
-pub(super) fn check_brief(request: &impl prost::Message) -> Result<(), EtcdError> {
-    if request.encoded_len() > UNCOUNTED_BYTES {
-        return Err(EtcdError::RequestTooLarge);
+pub(super) fn check_brief(bytes: &[u8]) -> Result<(), Status> {
+    if bytes.len() > UNCOUNTED_BYTES {
+        return Err(uncoded(EtcdError::RequestTooLarge.into()));
     }
     Ok(())
 }
@@ -107,12 +107,27 @@ fn oldest(name: &Bytes) -> RangeRequest {
     }
 }
 
-/// The owner of a queue.
+/// The owner of a queue, now or `at` a revision, and the revision that was read.
 pub(super) async fn owner<B: Backend>(
     backend: &B,
     name: &Bytes,
+    at: Option<Revision>,
 ) -> Result<(Option<KeyValue>, Revision), Status> {
-    read(backend, oldest(name)).await
+    let request = RangeRequest {
+        revision: at.map_or(0, |at| at.0),
+        ..oldest(name)
+    };
+    let (owner, current) = read(backend, request).await?;
+    Ok((owner, at.unwrap_or(current)))
+}
+
+/// Whether an event changes the queue of this name.
+pub(super) fn is_changed(name: &Bytes, event: &Event) -> bool {
+    let rest = event
+        .kv
+        .as_ref()
+        .and_then(|kv| kv.key.strip_prefix(&name[..]));
+    rest.is_some_and(|rest| rest.starts_with(b"/"))
 }
 
 /// The first key of a range, and the revision that was read.
@@ -137,22 +152,20 @@ fn found(response: ResponseOp) -> Option<KeyValue> {
     }
 }
 
-/// Waits until `key` is deleted, or until it is not certain any more that it exists. `seen` is a
-/// revision at which it did.
-async fn deleted<B: Backend>(
+/// Waits for the first revision after `seen` that has an awaited event. `None` if the feed has a
+/// hole, in which such an event may have been.
+pub(super) async fn next_event<B: Backend>(
     backend: &B,
     subscription: &mut Subscription,
-    key: &Bytes,
     seen: Revision,
-) -> Result<(), Status> {
+    is_awaited: impl Fn(&Event) -> bool,
+) -> Result<Option<Revision>, Status> {
     let mut next = Revision(seen.0 + 1);
     while let Some(changes) = subscription.since(next, PAGE_BYTES) {
-        let mut events = changes.revisions.iter().flat_map(|change| &change.1);
-        if events.any(|event| {
-            event.r#type == i32::from(EventType::Delete)
-                && event.kv.as_ref().is_some_and(|kv| kv.key == *key)
-        }) {
-            break;
+        for change in changes.revisions {
+            if change.1.iter().any(&is_awaited) {
+                return Ok(Some(change.0));
+            }
         }
         next = next.max(Revision(changes.upto.0 + 1));
         if next > subscription.head() {
@@ -163,7 +176,7 @@ async fn deleted<B: Backend>(
             }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 impl<R: Runtime, B: Backend> Place<R, B> {
@@ -253,7 +266,11 @@ impl<R: Runtime, B: Backend> Place<R, B> {
             let Some(before) = before else {
                 break;
             };
-            deleted(backend.as_ref(), &mut subscription, &before.key, seen).await?;
+            let has_left = |event: &Event| {
+                event.r#type() == EventType::Delete
+                    && event.kv.as_ref().is_some_and(|kv| kv.key == before.key)
+            };
+            next_event(backend.as_ref(), &mut subscription, seen, has_left).await?;
         }
         let own = RangeRequest {
             key: self.key.clone(),

@@ -2,13 +2,16 @@
 //!
 //! `etcdctl snapshot save` writes the messages into a file. The last one is the SHA-256 of all
 //! others. Each part is read when the client has taken the one before, so a slow client costs no
-//! memory, and writes go on meanwhile. Only the deletion of compacted history waits.
+//! memory, and writes go on meanwhile. Only the deletion of compacted history waits, so a
+//! client that stops reading loses its snapshot.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
-use tokio::sync::OwnedSemaphorePermit;
+use futures_util::stream::{self, Stream, TryStreamExt as _};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::Status;
 
 use super::ETCD_STORAGE_VERSION;
@@ -16,13 +19,17 @@ use super::backend::Backend;
 use super::convert::read_failed;
 use crate::etcd_file::Export;
 use crate::proto::etcdserverpb::SnapshotResponse;
+use crate::runtime::{Runtime, timeout};
+
+/// How long a client may take nothing.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Most bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Any node answers from its own state, also when the cluster has no quorum.
 /// `slot` counts the stream among those that are open.
-pub(super) async fn snapshot<B: Backend>(
+pub(super) async fn snapshot<R: Runtime, B: Backend>(
     backend: Arc<B>,
     slot: OwnedSemaphorePermit,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static, Status> {
@@ -34,7 +41,34 @@ pub(super) async fn snapshot<B: Backend>(
         sent: 0,
         _slot: slot,
     };
-    Ok(stream::try_unfold(sending, Sending::next))
+    Ok(while_read::<R, _>(stream::try_unfold(
+        sending,
+        Sending::next,
+    )))
+}
+
+/// Passes `messages` on, and drops them when the client has taken none for [`PATIENCE`]. That needs
+/// a task, because HTTP/2 does not poll a response that it cannot send.
+fn while_read<R: Runtime, T: Send + 'static>(
+    messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
+    let (sender, receiver) = mpsc::channel(1);
+    drop(R::spawn(async move {
+        let mut messages = pin!(messages);
+        while let Ok(Ok(room)) = timeout::<R, _>(PATIENCE, sender.reserve()).await {
+            let next = messages.try_next().await;
+            let is_last = !matches!(next, Ok(Some(_)));
+            room.send(next);
+            if is_last {
+                return;
+            }
+        }
+    }));
+    stream::try_unfold(receiver, async |mut receiver| {
+        let late = || Status::deadline_exceeded("the snapshot was not read in time");
+        let next = receiver.recv().await.ok_or_else(late)??;
+        Ok(next.map(|message| (message, receiver)))
+    })
 }
 
 /// The rest of a file.
@@ -70,5 +104,27 @@ impl<B: Backend> Sending<B> {
             version: ETCD_STORAGE_VERSION.to_owned(),
         };
         Ok(Some((response, self)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::tokio::TokioRuntime;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_is_served_and_one_that_stops_reading_holds_nothing() {
+        let view = Arc::new(());
+        let held = Arc::downgrade(&view);
+        let endless = stream::try_unfold(view, async |view| Ok(Some(((), view))));
+        let mut messages = pin!(while_read::<TokioRuntime, _>(endless));
+        for _ in 0..10 {
+            TokioRuntime::sleep(PATIENCE / 2).await;
+            assert_eq!(messages.try_next().await.unwrap(), Some(()));
+        }
+        TokioRuntime::sleep(PATIENCE * 2).await;
+        assert_eq!(held.strong_count(), 0);
+        let end = messages.try_collect::<Vec<()>>().await.unwrap_err();
+        assert_eq!(end.code(), tonic::Code::DeadlineExceeded);
     }
 }

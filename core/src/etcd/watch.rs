@@ -21,6 +21,7 @@ use tonic::Status;
 
 use super::backend::{Backend, History};
 use super::convert::{fill, read_failed};
+use super::require_leader::Leader;
 use super::watch_metrics::StreamMetrics;
 use super::watchers::{Delivery, Watchers};
 use crate::etcd_error::EtcdError;
@@ -35,13 +36,6 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The default of `--watch-progress-notify-interval` of etcd.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
-
-/// Whether a stream ends when its node has lost the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Leader {
-    Required,
-    NotRequired,
-}
 
 pub(super) fn watch<R: Runtime, B: Backend>(
     backend: Arc<B>,
@@ -249,12 +243,7 @@ impl<R: Runtime, B: Backend> WatchStream<R, B> {
                 None => future::pending().await,
             }
         };
-        let leaderless = async {
-            match self.leader {
-                Leader::Required => backend.leader_lost().await,
-                Leader::NotRequired => future::pending().await,
-            }
-        };
+        let leaderless = self.leader.missed(backend.as_ref());
         tokio::select! {
             biased;
             request = request => self.take(request?)?,

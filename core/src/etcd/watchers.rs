@@ -31,15 +31,39 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 
 /// The bytes that the watchers of a node may take on all streams together.
-pub(super) const MOST_BYTES: usize = 64 << 20;
+const MOST_BYTES: usize = 64 << 20;
+
+/// The bytes of changes that all streams of a node may keep while they wait for their clients.
+const MOST_DELIVERY_BYTES: usize = 64 << 20;
 
 /// Bytes that a watcher takes beside its keys, approximately.
 const WATCHER_BYTES: usize = 256;
 
+/// The memory that all streams of a node share. A permit stands for a byte.
+#[derive(Clone)]
+pub(super) struct WatchBudget {
+    watchers: Arc<Semaphore>,
+    deliveries: Arc<Semaphore>,
+}
+
+impl WatchBudget {
+    pub(super) fn new() -> Self {
+        Self {
+            watchers: Arc::new(Semaphore::new(MOST_BYTES)),
+            deliveries: Arc::new(Semaphore::new(MOST_DELIVERY_BYTES)),
+        }
+    }
+}
+
+/// Takes bytes of a budget, if it has so many left.
+fn take(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    let bytes = u32::try_from(bytes).ok()?;
+    Arc::clone(budget).try_acquire_many_owned(bytes).ok()
+}
+
 /// All watchers of a stream, and the responses that are ready.
 pub(super) struct Watchers {
-    /// The bytes that are left for the watchers of this node.
-    room: Arc<Semaphore>,
+    budget: WatchBudget,
     watchers: BTreeMap<i64, Watcher>,
     /// Watchers that compaction has ended. As in etcd, they keep their ids until the client cancels
     /// them, which its library does.
@@ -79,21 +103,38 @@ pub(super) struct Delivery {
     changes: Vec<Arc<(Revision, Vec<Event>)>>,
     first: Revision,
     upto: Revision,
-    /// Watchers that were not served yet.
-    left: VecDeque<i64>,
+    /// Watchers that were not served yet: the next revision of each, and its id.
+    left: VecDeque<(Revision, i64)>,
+    room: Option<OwnedSemaphorePermit>,
+}
+
+impl Delivery {
+    /// Whether to keep the changes until the client has read a response, which it may never do.
+    /// Without memory for them, they are read again for the next watcher.
+    fn keep(&mut self, budget: &WatchBudget) -> bool {
+        if self.left.is_empty() {
+            return false;
+        }
+        if self.room.is_none() {
+            let events = self.changes.iter().flat_map(|change| &change.1);
+            self.room = take(&budget.deliveries, events.map(event_weight).sum());
+        }
+        self.room.is_some()
+    }
 }
 
 impl Keys {
+    /// Copies the keys. Slices would keep the whole request in memory, however large it is.
     fn new(request: &WatchCreateRequest) -> Self {
         // As in etcd, an empty key means the smallest one.
         let first = if request.key.is_empty() {
             Bytes::from_static(b"\0")
         } else {
-            request.key.clone()
+            Bytes::copy_from_slice(&request.key)
         };
         Self {
             first,
-            end: request.range_end.clone(),
+            end: Bytes::copy_from_slice(&request.range_end),
         }
     }
 
@@ -149,10 +190,10 @@ fn header(revision: Revision) -> Option<ResponseHeader> {
 }
 
 impl Watchers {
-    /// No watchers yet. `room` has a permit for each byte that is left for them.
-    pub(super) fn new(room: Arc<Semaphore>) -> Self {
+    /// No watchers yet.
+    pub(super) fn new(budget: WatchBudget) -> Self {
         Self {
-            room,
+            budget,
             watchers: BTreeMap::new(),
             compacted: BTreeSet::new(),
             next_id: 0,
@@ -162,10 +203,7 @@ impl Watchers {
 
     /// Reserves the memory of a watcher.
     fn reserve(&self, keys: &Keys) -> Result<OwnedSemaphorePermit, EtcdError> {
-        let bytes = u32::try_from(WATCHER_BYTES + keys.bytes());
-        let bytes = bytes.map_err(|_| EtcdError::TooManyRequests)?;
-        let room = Arc::clone(&self.room).try_acquire_many_owned(bytes);
-        room.map_err(|_| EtcdError::TooManyRequests)
+        take(&self.budget.watchers, WATCHER_BYTES + keys.bytes()).ok_or(EtcdError::TooManyRequests)
     }
 
     /// Whether there is no watcher.
@@ -320,10 +358,14 @@ impl Watchers {
     /// in it.
     pub(super) fn deliver(&self, changes: Changes, first: Revision) -> Delivery {
         let due = |(id, watcher): (&i64, &Watcher)| {
-            (first <= watcher.next && watcher.next <= changes.upto).then_some(*id)
+            (first <= watcher.next && watcher.next <= changes.upto).then_some((watcher.next, *id))
         };
+        let mut left: Vec<_> = self.watchers.iter().filter_map(due).collect();
+        // The watcher that is furthest behind goes first, in case the delivery is not kept.
+        left.sort_unstable();
         Delivery {
-            left: self.watchers.iter().filter_map(due).collect(),
+            left: left.into(),
+            room: None,
             changes: changes.revisions,
             first,
             upto: changes.upto,
@@ -332,9 +374,9 @@ impl Watchers {
 
     /// Serves the watchers of a delivery until one of them gets a response. One at a time, so that
     /// memory is bounded by a span of changes and not by that times the number of watchers. Returns
-    /// whether any watcher is left.
+    /// whether the delivery goes on.
     pub(super) fn serve(&mut self, delivery: &mut Delivery) -> bool {
-        while let Some(id) = delivery.left.pop_front() {
+        while let Some((_, id)) = delivery.left.pop_front() {
             // The client may have cancelled it meanwhile.
             let Some(watcher) = self.watchers.get_mut(&id) else {
                 continue;
@@ -355,7 +397,7 @@ impl Watchers {
                     // Compaction was faster. Clients rely on the previous value, so the watcher has
                     // to begin anew.
                     self.end_compacted(id, delivery.upto);
-                    return true;
+                    return delivery.keep(&self.budget);
                 }
                 events.push(wanted);
             }
@@ -364,7 +406,7 @@ impl Watchers {
                 watcher.is_active = true;
                 let fragment = watcher.fragment;
                 self.respond(id, events, delivery.upto, fragment);
-                return true;
+                return delivery.keep(&self.budget);
             }
         }
         false
@@ -431,8 +473,12 @@ impl Watchers {
         !self.watchers.is_empty() && watchers.all(|watcher| watcher.start <= head)
     }
 
-    /// Answers a request for progress: every watcher was sent everything up to `reached`.
+    /// Answers a request for progress: every watcher was sent everything up to `reached`. There is
+    /// no answer if a watcher that begins later was created since the request.
     pub(super) fn report_progress(&mut self, reached: Revision) {
+        if !self.tell_progress(reached) {
+            return;
+        }
         self.ready.push_back(WatchResponse {
             header: header(reached),
             watch_id: NO_WATCHER,
@@ -461,3 +507,6 @@ impl Watchers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::deadline::within;
 use super::grpc::{cut_off, decode, fill, length, next, respond_stream};
-use super::request_budget::HEAD;
+use super::request_budget::{HEAD, UNCOUNTED_BYTES};
 use super::{Body, Holding, Limits, Request, RequestBody};
 use crate::runtime::{Instant, Runtime};
 
@@ -77,10 +77,7 @@ impl<R: Runtime, Q: Message + Default> Messages<R, Q> {
         };
         self.due = None;
         self.limits.count_received(whole);
-        let mut message = self.arrived.split_to(whole);
-        message.advance(HEAD);
-        // Copied, or the value would keep the bytes of every message beside it in memory.
-        decode(Bytes::copy_from_slice(&message)).map(Some)
+        decode(take(&mut self.arrived, whole)).map(Some)
     }
 
     /// Waits for the first bytes of a message. Returns false when there will be none.
@@ -125,5 +122,31 @@ impl<R: Runtime, Q: Message + Default> Messages<R, Q> {
             fill::<R>(arrived, whole, body, &mut room, true).await?;
         }
         Ok(whole)
+    }
+}
+
+/// Takes the first message, which has `whole` bytes with its head. Neither the message nor the rest
+/// keeps a large buffer alive: no budget counts it any more, and a stream may last for months.
+fn take(arrived: &mut BytesMut, whole: usize) -> Bytes {
+    let message = Bytes::copy_from_slice(&arrived[HEAD..whole]);
+    if whole > UNCOUNTED_BYTES {
+        *arrived = BytesMut::from(&arrived[whole..]);
+    } else {
+        arrived.advance(whole);
+    }
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_of_a_large_message_is_given_back() {
+        let mut arrived = BytesMut::zeroed(HEAD + (1 << 20));
+        arrived.extend_from_slice(b"next");
+        assert_eq!(take(&mut arrived, HEAD + (1 << 20)).len(), 1 << 20);
+        assert_eq!(arrived, "next");
+        assert!(!arrived.try_reclaim(UNCOUNTED_BYTES));
     }
 }

@@ -1,5 +1,7 @@
 //! Authentication: who gets in, and what each user may do.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt as _;
 use quorate::etcd_error::EtcdError;
 use quorate::proto::authpb::{Permission, UserAddOptions, permission::Type};
@@ -448,4 +450,27 @@ async fn a_lock_takes_rights_on_its_name() {
     assert_eq!(denied, (Code::Unknown, EtcdError::PermissionDenied.text()));
     let nobody = locks.lock(lock("app/lock")).await.unwrap_err();
     assert_eq!(nobody.message(), EtcdError::UserEmpty.text());
+}
+
+#[tokio::test]
+async fn a_password_can_be_changed_by_its_hash() {
+    let served = guarded().await;
+    let (mut auth, name) = (auth(&served), || "bob".to_owned());
+    let user = AuthUserAddRequest {
+        name: name(),
+        ..AuthUserAddRequest::default()
+    };
+    auth.user_add(with(ROOT, user)).await.unwrap();
+    let hash = bcrypt::hash_with_salt("his", 4, [1; 16]).unwrap();
+    let change = AuthUserChangePasswordRequest {
+        name: name(),
+        password: String::new(),
+        hashed_password: STANDARD.encode(hash.to_string()),
+    };
+    auth.user_change_password(with(ROOT, change)).await.unwrap();
+    let login = AuthenticateRequest {
+        name: name(),
+        password: "his".to_owned(),
+    };
+    auth.authenticate(login).await.unwrap();
 }

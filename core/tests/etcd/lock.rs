@@ -1,5 +1,8 @@
 //! Lock, Election and the health protocol.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use quorate::etcd::BarrierError;
 use quorate::proto::etcdserverpb::LeaseGrantRequest;
 use quorate::proto::etcdserverpb::lease_client::LeaseClient;
@@ -12,6 +15,7 @@ use quorate::proto::v3electionpb::{
 };
 use quorate::proto::v3lockpb::lock_client::LockClient;
 use quorate::proto::v3lockpb::{LockRequest, UnlockRequest};
+use tokio::sync::Semaphore;
 use tokio_stream::StreamExt as _;
 
 use super::*;
@@ -182,4 +186,50 @@ async fn health_says_whether_linearizable_reads_are_served() {
     served.node.weather().barrier = Some(BarrierError::NoQuorum);
     let status = client.check(whole).await.unwrap().into_inner();
     assert_eq!(status.status(), ServingStatus::NotServing);
+}
+
+#[tokio::test]
+async fn a_slow_observer_gets_every_value_and_reads_nothing_for_other_keys() {
+    let served = Served::start().await;
+    let mut kv = kv(&served);
+    kv.put(put("chief/1", "a")).await.unwrap();
+    let named = LeaderRequest {
+        name: "chief".into(),
+    };
+    let observed = ElectionClient::new(served.channel()).observe(named).await;
+    let mut observed = observed.unwrap().into_inner();
+    let mut next = async || observed.next().await.unwrap().unwrap().kv.unwrap().value;
+    assert_eq!(next().await, "a");
+    let gate = Arc::new(Semaphore::new(0));
+    served.node.weather().gate = Some(Arc::clone(&gate));
+    let reads = served.node.barriers.load(Ordering::SeqCst);
+    for value in ["b", "c", "d"] {
+        kv.put(put("chiefs", value)).await.unwrap();
+        kv.put(put("chief/1", value)).await.unwrap();
+    }
+    gate.add_permits(1);
+    for value in ["b", "c", "d"] {
+        assert_eq!(next().await, value);
+    }
+    assert_eq!(served.node.barriers.load(Ordering::SeqCst), reads + 3);
+}
+
+/// A request that waits for its turn holds its memory, also that of fields which nobody knows.
+#[tokio::test]
+async fn a_padded_request_for_a_lock_is_refused() {
+    let served = Served::start().await;
+    // A `LockRequest` has the first two fields only.
+    let padded = CampaignRequest {
+        name: "deploy".into(),
+        lease: 0,
+        value: vec![0; 1 << 20].into(),
+    };
+    let path = "/v3lockpb.Lock/Lock".parse().unwrap();
+    let codec = tonic_prost::ProstCodec::<_, ()>::default();
+    let mut client = tonic::client::Grpc::new(served.channel());
+    let answer = client.unary(tonic::Request::new(padded), path, codec).await;
+    assert_eq!(
+        answer.unwrap_err().message(),
+        "etcdserver: request is too large"
+    );
 }
