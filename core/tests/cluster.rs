@@ -8,6 +8,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use prost::Message as _;
 use quorate::etcd::MAX_REQUEST_BYTES;
+use quorate::ids::Epoch;
+use quorate::join::driver::expulsion;
+use quorate::membership::MemberView;
 use quorate::node::config::NodeConfig;
 use quorate::node::{Invitation, Node, Wipe, join};
 use quorate::proto::etcdserverpb::kv_client::KvClient;
@@ -15,7 +18,7 @@ use quorate::proto::etcdserverpb::request_op::Request;
 use quorate::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use quorate::proto::join::RoleWanted;
+use quorate::proto::join::{Description, RoleWanted};
 use quorate::proto::peer::append_response::Outcome;
 use quorate::proto::store::command::Body;
 use quorate::proto::{peer, store};
@@ -760,4 +763,48 @@ async fn raft_is_started_again_after_a_panic() {
         "it takes no writes: {:?}",
         node.replica().trouble().reason()
     );
+}
+
+/// A voter and a worker.
+async fn with_worker(directory: &Path) -> (RealNode, RealNode) {
+    let config = config(directory.join("one"), "one");
+    let voter = RealNode::start(config, Beginning::Usual).await.unwrap();
+    until("it leads", || voter.replica().leads()).await;
+    let worker = joined(&voter, directory, "worker", RoleWanted::Spare).await;
+    (voter, worker)
+}
+
+#[tokio::test]
+async fn a_worker_that_claims_an_old_version_holds_no_command_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let (voter, worker) = with_worker(directory.path()).await;
+    let view = voter.replica().peers().tls().view();
+    let row = || view.get().members[&worker.identity().node].clone();
+    let old = Description {
+        peer_addresses: row().peer_addresses,
+        feature_level: 1,
+        ..Description::default()
+    };
+    let mut leader = worker.replica().peers().membership(voter.identity().node);
+    leader.describe(old).await.unwrap();
+    until("the row says so", || row().feature_level == 1).await;
+    let user = store::UserAdd {
+        name: "ann".to_owned(),
+        ..store::UserAdd::default()
+    };
+    voter.replica().command(Body::UserAdd(user)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_worker_is_not_asked_whether_the_cluster_went_on_without_a_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let (voter, worker) = with_worker(directory.path()).await;
+    for (asked, is_believed) in [(&voter, true), (&worker, false)] {
+        let mut view = MemberView::clone(&voter.replica().peers().tls().view().get());
+        // Both name a later epoch than this one.
+        view.epoch = Epoch(0);
+        view.members.retain(|id, _| *id == asked.identity().node);
+        let said = expulsion::<TokioRuntime>(&view, voter.identity().node).await;
+        assert_eq!(said.is_some(), is_believed);
+    }
 }

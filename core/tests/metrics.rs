@@ -157,3 +157,30 @@ async fn spare_has_metrics_of_its_own() {
     spare.stop().await;
     first.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_between_writes_cost_no_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path().join("one"), "one");
+    let node = Node::<TokioRuntime>::start(config, Beginning::Usual)
+        .await
+        .unwrap();
+    let address = node.client_address();
+    let (one, all) = (r#"{"key":"YQ=="}"#, r#"{"key":"YQ==","range_end":"AA=="}"#);
+    for version in 1..=100 {
+        ask(address, "POST /v3/kv/put", one).await;
+        for read in [one, all] {
+            let (_, found) = ask(address, "POST /v3/kv/range", read).await;
+            assert!(
+                found.contains(&format!(r#""version":"{version}""#)),
+                "{found}"
+            );
+        }
+    }
+    let (_, page) = ask(address, "GET /metrics", "").await;
+    let name = "etcd_disk_backend_commit_duration_seconds_count ";
+    let commits = page.lines().find_map(|line| line.strip_prefix(name));
+    // There is still a commit each second.
+    assert!(commits.unwrap().parse::<u32>().unwrap() < 90, "{commits:?}");
+    node.stop().await;
+}

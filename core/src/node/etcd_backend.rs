@@ -26,8 +26,8 @@ use crate::raft::read_index::ReadError as BarrierFailure;
 use crate::raft::replica::Replica;
 use crate::runtime::{Runtime, watch};
 use crate::state::{
-    Auth, Feed, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, StateError, TimeLeft,
-    Total, alarms,
+    Auth, Feed, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, State, StateError,
+    TimeLeft, Total, alarms,
 };
 
 /// Number of clients that may read much at the same time. The others wait for their turn.
@@ -82,6 +82,29 @@ impl<R: Runtime> EtcdBackend<R> {
     /// Reads for a client on a thread that may block.
     async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
         in_turn::<R, T>(&self.scans, read).await
+    }
+
+    /// Answers a short read from the state's open transaction, if there is one.
+    async fn range_held(
+        &self,
+        request: &RangeRequest,
+        total: Total,
+    ) -> Result<Option<RangeResponse>, ReadError> {
+        let Some(transaction) = self.replica.serving_transaction() else {
+            return Ok(None);
+        };
+        let request = request.clone();
+        if request.range_end.is_empty() {
+            let read = move |state: &mut State| state.range_held(&request, total);
+            return transaction.run_brief(read).await;
+        }
+        // The next batch waits for the reads before it, so there may be only a few.
+        let permit = Arc::clone(&self.scans).acquire_owned().await;
+        let read = move |state: &mut State| {
+            let _permit = permit;
+            state.range_held(&request, total)
+        };
+        transaction.run(read).await
     }
 
     /// Returns the outcome of a read. A failure is logged, unless Raft is being restarted.
@@ -169,6 +192,9 @@ impl<R: Runtime> Backend for EtcdBackend<R> {
     }
 
     async fn range(&self, request: RangeRequest, total: Total) -> Result<RangeResponse, ReadError> {
+        if let Some(answer) = self.noted(self.range_held(&request, total).await)? {
+            return Ok(answer);
+        }
         let readers = self.noted(self.replica.serving_readers().await)?;
         let readers = readers.ok_or_else(closed)?;
         let answer = if request.range_end.is_empty() {

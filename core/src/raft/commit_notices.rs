@@ -3,9 +3,14 @@
 //! When a write is committed, openraft notifies each follower at once, in an append without
 //! entries. A client that writes again as soon as it was answered causes the next entries a moment
 //! later, and these carry the same commit index. With one client every second message was such a
-//! notice. So a notice is held back for a little, and dropped when entries come. It is not needed
-//! sooner: a read index brings its own heartbeat, which carries the commit index too.
+//! notice. So a notice is held back for a little, and dropped when entries come. Reads do not need
+//! it sooner: a read index brings its own heartbeat, which carries the commit index too.
+//!
+//! Watchers do need it, because a follower sends an event only after it has heard of the commit. So
+//! a follower says in each answer whether it has watchers, and then gets its notices at once.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -16,19 +21,21 @@ use crate::runtime::Runtime;
 
 /// Passes the requests of `appends` on, and holds notices of a commit back for up to `patience`.
 /// The first request is never held: a heartbeat and a probe, which expect their own answer, are the
-/// only ones of their stream.
+/// only ones of their stream. Nothing is held while `watched` is set.
 pub fn with_notices_held<R, S>(
     appends: S,
     patience: Duration,
+    watched: Arc<AtomicBool>,
 ) -> impl Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static
 where
     R: Runtime,
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
 {
-    let state = (appends.fuse(), true);
-    let held = futures_util::stream::unfold(state, move |(mut appends, first)| async move {
+    let state = (appends.fuse(), watched, true);
+    let held = futures_util::stream::unfold(state, move |state| async move {
+        let (mut appends, watched, first) = state;
         let mut append = appends.next().await?;
-        if append.entries.is_empty() && !first {
+        if append.entries.is_empty() && !first && !watched.load(Ordering::Relaxed) {
             let mut over = std::pin::pin!(R::sleep(patience).fuse());
             while append.entries.is_empty() {
                 let next = tokio::select! {
@@ -42,7 +49,7 @@ where
                 }
             }
         }
-        Some((append, (appends, false)))
+        Some((append, (appends, watched, false)))
     });
     Box::pin(held)
 }
@@ -83,7 +90,8 @@ mod tests {
         patience: Duration,
         count: usize,
     ) -> Vec<(usize, u64)> {
-        let held = with_notices_held::<TokioRuntime, _>(appends, patience).take(count);
+        let held =
+            with_notices_held::<TokioRuntime, _>(appends, patience, Arc::default()).take(count);
         let shown = held.map(|append| {
             let committed = append.leader_commit.map_or(0, |id| id.index);
             (append.entries.len(), committed)

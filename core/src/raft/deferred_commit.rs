@@ -3,8 +3,9 @@
 //! A commit writes each page that it changed twice, and most puts change the same few pages: the
 //! end of `history`, the counters. So the state is committed rarely, in the transaction that
 //! [`Batch::hold`](crate::state::Batch::hold) keeps open, and a client is answered as soon as its
-//! command is applied. The client must find its own write when it reads next, so each reader of the
-//! state calls [`DeferredCommit::commit`] first.
+//! command is applied. The client must find its own write when it reads next. So a short read runs
+//! inside the transaction ([`State::range_held`]), and every other reader of the state calls
+//! [`DeferredCommit::commit`] first.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

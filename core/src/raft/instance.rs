@@ -37,6 +37,11 @@ pub(super) struct Instance<R: Runtime> {
 }
 
 impl<R: Runtime> Instance<R> {
+    /// Whether the state has everything again that a client may have seen before this instance.
+    pub(super) fn has_recovered(&self) -> bool {
+        *self.progress.applied.borrow() >= self.recovered
+    }
+
     /// Adds what openraft and the log know to this node's report.
     pub(super) fn report(&self, report: &mut peer::ReportResponse) {
         let metrics = self.raft.metrics();
@@ -123,7 +128,7 @@ impl<R: Runtime> CurrentInstance<R> {
     /// When that does not come about within `patience`.
     pub(super) async fn wait_recovered(&self, patience: Duration) -> io::Result<()> {
         let waits = self.with(|instance| {
-            let reached = *instance.progress.applied.borrow() >= instance.recovered;
+            let reached = instance.has_recovered();
             (!reached).then(|| (instance.recovered, instance.progress.applied.clone()))
         });
         // While Raft is being started again, readers see what they saw before.

@@ -223,6 +223,20 @@ impl<R: Runtime> Replica<R> {
         }
     }
 
+    /// The open transaction of the state, if there is one from which clients may be answered.
+    #[must_use]
+    pub fn serving_transaction(&self) -> Option<DeferredCommit<R>> {
+        // A read that meets damage ends the transaction, and Raft with it. Once is enough.
+        if self.trouble.damage().is_some() {
+            return None;
+        }
+        let serving = |instance: &Instance<R>| {
+            let serves = instance.deferred.is_holding() && instance.has_recovered();
+            serves.then(|| instance.deferred.clone())
+        };
+        self.instance.with(serving).flatten()
+    }
+
     /// Readers of the state as the database has it. They see all that the cluster knows of itself,
     /// and of the keyspace perhaps not the end of what is applied.
     #[must_use]
@@ -252,6 +266,12 @@ impl<R: Runtime> Replica<R> {
     pub fn feed(&self) -> Option<Feed> {
         self.instance
             .with(|instance| instance.deferred.feed().clone())
+    }
+
+    /// Whether clients of this node wait for changes of the keyspace.
+    pub(super) fn is_watched(&self) -> bool {
+        let watched = |instance: &Instance<R>| instance.deferred.feed().has_subscribers();
+        self.instance.with(watched).unwrap_or_default()
     }
 
     /// Waits until readers can be shown everything that the feed has. The feed has a change a
@@ -390,11 +410,12 @@ impl<R: Runtime> Replica<R> {
     }
 
     /// Whether every member understands a command, as far as this node knows. One that does not
-    /// would stop when it finds the command in its log.
+    /// would stop when it finds the command in its log. Workers never get the log, so what they say
+    /// of themselves does not count.
     fn is_understood(&self, command: &store::Command) -> bool {
         command.feature_level <= 1 || {
             let view = self.peers.tls().view().get();
-            let mut members = view.members.values();
+            let mut members = view.members.values().filter(|member| !member.spare_only);
             members.all(|member| member.feature_level >= command.feature_level)
         }
     }

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::Stream;
@@ -59,6 +59,7 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for Network<R> {
             log,
             patience: self.patience,
             notice_hold: self.notice_hold,
+            watched: Arc::default(),
             stream: None,
         }
     }
@@ -73,6 +74,8 @@ pub struct Sender<R: Runtime> {
     log: Log<R>,
     patience: Duration,
     notice_hold: Duration,
+    /// Whether the target had watchers when it last answered.
+    watched: Arc<AtomicBool>,
     /// Open, unless an append is on its way or was never answered.
     stream: Option<AppendStream>,
 }
@@ -148,6 +151,7 @@ impl<R: Runtime> Sender<R> {
             }
         };
         self.stream = Some(stream);
+        self.watched.store(answer.watched, Ordering::Relaxed);
         Ok(answer)
     }
 
@@ -232,7 +236,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
-        let appends = with_notices_held::<R, _>(appends, self.notice_hold);
+        let appends =
+            with_notices_held::<R, _>(appends, self.notice_hold, Arc::clone(&self.watched));
         stream_append_sequential(self, appends, option)
     }
 

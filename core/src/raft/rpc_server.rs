@@ -113,6 +113,7 @@ impl<R: Runtime> PeerService<R> {
         };
         Ok(peer::AppendResponse {
             outcome: Some(outcome),
+            watched: self.replica.is_watched(),
         })
     }
 

@@ -7,8 +7,8 @@
 //!    and after a crash a state that is ahead of its own log could not be explained.
 //! 3. The batch is applied on the state's own worker, in a SQLite transaction that several batches
 //!    share. The applied id is in it.
-//! 4. The answers go out. A reader of the state has the transaction committed first
-//!    (`deferred_commit.rs`).
+//! 4. The answers go out. A reader of the state reads inside the transaction, or has it committed
+//!    first (`deferred_commit.rs`).
 //!
 //! Those transactions are not synced. The state becomes durable at a *durable point*: a commit with
 //! an fsync, made when openraft asks for a snapshot. The snapshot *is* that point. Nothing is

@@ -6,8 +6,8 @@
 //!
 //! A batch can also be *held*: its transaction stays open and the next batch continues it, so that
 //! a page which several batches change is written once. Readers see nothing of a held batch before
-//! [`State::commit_held`]. If a client is answered from a held batch, the batch must be committed
-//! before the next read.
+//! [`State::commit_held`]. If a client is answered from a held batch, its next read must either
+//! follow that commit or use [`State::range_held`].
 
 use std::sync::Arc;
 

@@ -211,6 +211,12 @@ impl Feed {
         Subscription(self.clone())
     }
 
+    /// Whether there is a subscription.
+    #[must_use]
+    pub fn has_subscribers(&self) -> bool {
+        self.buffer.subscribers.load(Ordering::SeqCst) > 0
+    }
+
     /// The last revision that was applied.
     #[must_use]
     pub fn head(&self) -> Revision {

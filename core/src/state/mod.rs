@@ -21,7 +21,7 @@
 //! | `alarms` | what keeps the cluster from taking writes |
 //! | `validate` | checks of a request that need no data |
 //! | `space` | commands that free disk space |
-//! | `range`, `scan`, `reader`, `reader_pool` | reads |
+//! | `range`, `scan`, `reader`, `reader_pool`, `held_read` | reads |
 //! | `snapshot_view`, `digest` | the state at one entry, read in pieces; comparing replicas |
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
@@ -55,6 +55,7 @@ mod counters;
 mod digest;
 mod error;
 mod feed;
+mod held_read;
 mod install;
 mod install_cache;
 mod key_set;
@@ -103,6 +104,7 @@ use std::sync::Arc;
 
 use crate::ids::Revision;
 use crate::metrics::Histogram;
+use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::proto::store::{LogId, Member, Membership, Tombstone};
 use crate::storage::free_pages::{self, Shrink};
 use crate::storage::sqlite::{self, DatabaseConnection, Databases, OpenMode, Synchronous};
@@ -249,12 +251,43 @@ impl State {
             Ok(())
         });
         if committed.is_err() {
-            self.lost = true;
-            self.counters = held.counters_before;
-            // If this fails too, the connection is broken, and nothing uses it any more.
-            let _ = self.connection.execute_batch("ROLLBACK");
+            self.lose(held);
         }
         committed
+    }
+
+    /// Answers a short range request from the held batches, without a commit. `None` if nothing is
+    /// held or the read is long. A [`Reader`] has to answer then.
+    ///
+    /// # Errors
+    /// Those of [`Reader::range`]. SQLite may roll a transaction back when a read fails. So after
+    /// an error of the database the batches are lost, as after a failed [`State::commit_held`].
+    pub fn range_held(
+        &mut self,
+        request: &RangeRequest,
+        total: Total,
+    ) -> Result<Option<RangeResponse>, ReadError> {
+        self.check_not_lost()?;
+        let Some(held) = self.held else {
+            return Ok(None);
+        };
+        // A read may make SQLite write changed pages, to get room in its cache.
+        self.connection.check_writable()?;
+        let view = range::View::of(&self.counters);
+        let answer = held_read::range(&self.connection, view, request, total);
+        if matches!(answer, Err(ReadError::State(StateError::Database(_)))) {
+            self.lose(held);
+        }
+        answer
+    }
+
+    /// Rolls the held batches back. The log has them.
+    fn lose(&mut self, held: HeldTransaction) {
+        self.held = None;
+        self.lost = true;
+        self.counters = held.counters_before;
+        // If this fails too, the connection is broken, and nothing uses it any more.
+        let _ = self.connection.execute_batch("ROLLBACK");
     }
 
     fn check_not_lost(&self) -> Result<(), StateError> {

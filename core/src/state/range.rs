@@ -17,9 +17,7 @@ use super::checksum::Label;
 use super::counters::Counters;
 use super::error::{ReadError, Rejection};
 use super::keyspace::KeyVersion;
-use super::scan::{
-    Bounds, Extent, FoundVersion, Scanned, Slices, count, missing, scan, with_values,
-};
+use super::scan::{Bounds, Extent, FoundVersion, Scanned, Slices, missing, scan, with_values};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 
@@ -79,7 +77,7 @@ pub(super) fn range(
     // past have to be looked at one by one.
     let counted = match total {
         Total::Unknown if !request.count_only => Some(0),
-        _ if keep < usize::MAX && !is_past => Some(count(connection, &bounds)?),
+        _ if keep < usize::MAX && !is_past => Some(slices.count(connection, &bounds, revision)?),
         _ => None,
     };
     let extent = Extent {

@@ -60,6 +60,8 @@ pub(super) struct Slices<'p> {
     rows: usize,
     /// Bytes of values after which a slice ends.
     bytes: usize,
+    /// Whether counting the keys of a range may exceed a slice.
+    counts_all: bool,
     /// Runs between two slices and ends the transaction of the read. Fails when the given revision
     /// cannot be read any more.
     pause: &'p mut dyn FnMut(i64) -> Result<(), ReadError>,
@@ -71,6 +73,7 @@ impl<'p> Slices<'p> {
         Self {
             rows,
             bytes: SLICE_BYTES,
+            counts_all: true,
             pause,
         }
     }
@@ -80,8 +83,39 @@ impl<'p> Slices<'p> {
         Self {
             rows: usize::MAX,
             bytes: usize::MAX,
+            counts_all: true,
             pause,
         }
+    }
+
+    /// One slice of this size. A read that needs more ends with the error of `give_up`.
+    pub(super) fn first_only(
+        rows: usize,
+        bytes: usize,
+        give_up: &'p mut dyn FnMut(i64) -> Result<(), ReadError>,
+    ) -> Self {
+        Self {
+            rows,
+            bytes,
+            counts_all: false,
+            pause: give_up,
+        }
+    }
+
+    /// Number of existing keys in a range at the current `revision`.
+    pub(super) fn count(
+        &mut self,
+        connection: &Connection,
+        bounds: &Bounds<'_>,
+        revision: i64,
+    ) -> Result<i64, ReadError> {
+        if !self.counts_all {
+            if let Some(count) = count_few(connection, bounds, self.rows)? {
+                return Ok(count);
+            }
+            (self.pause)(revision)?;
+        }
+        Ok(count(connection, bounds)?)
     }
 }
 
@@ -118,6 +152,22 @@ pub(super) fn count(connection: &Connection, bounds: &Bounds<'_>) -> Result<i64,
         "SELECT count(*) FROM keys WHERE {condition} AND version > 0"
     ))?;
     Ok(statement.query_row(ends, |row| row.get(0))?)
+}
+
+/// Like [`count`], if the range has fewer than `rows` keys, deleted ones included.
+fn count_few(
+    connection: &Connection,
+    bounds: &Bounds<'_>,
+    rows: usize,
+) -> Result<Option<i64>, StateError> {
+    let (condition, ends) = bounds.condition(None);
+    let mut statement = connection.prepare_cached(&format!(
+        "SELECT count(*), count(*) FILTER (WHERE version = 0)
+         FROM (SELECT version FROM keys WHERE {condition} LIMIT {rows})"
+    ))?;
+    let (seen, deleted): (i64, i64) = statement.query_row(ends, |row| row.try_into())?;
+    let is_all = usize::try_from(seen).is_ok_and(|seen| seen < rows);
+    Ok(is_all.then_some(seen - deleted))
 }
 
 /// How much of a range a scan returns.

@@ -532,6 +532,7 @@ fn elections_and_log(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
     let appended = |outcome| {
         AppendResponse {
             outcome: Some(outcome),
+            watched: false,
         }
         .encode_to_vec()
     };

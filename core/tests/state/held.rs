@@ -1,7 +1,8 @@
 //! Held batches are applied, and no reader sees them before they are committed.
 
+use quorate::proto::etcdserverpb::RangeRequest;
 use quorate::proto::store::{Command, Membership};
-use quorate::state::{self, Durability, StateError};
+use quorate::state::{self, Durability, StateError, Total};
 
 use super::driver::{Driver, compact, delete, log_id, put};
 
@@ -148,4 +149,60 @@ fn the_same_reader_is_told_another_size_when_the_database_has_grown() {
         grown.0 >= bytes + (1 << 20) && grown.1 >= in_use + (1 << 20),
         "{grown:?}, {bytes} and {in_use} before"
     );
+}
+
+fn range(key: &'static str, end: &'static str, limit: i64) -> RangeRequest {
+    RangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        limit,
+        ..RangeRequest::default()
+    }
+}
+
+#[test]
+fn a_short_read_of_held_batches_answers_as_after_their_commit() {
+    let mut driver = Driver::new();
+    driver.apply(put("a", "1"));
+    driver.apply(put("b", "1"));
+    for body in [put("a", "2"), delete("b"), put("c", "1"), put("d", "1")] {
+        hold(&mut driver, body);
+    }
+    let requests = [
+        range("a", "", 0),
+        range("b", "", 0),
+        range("a", "z", 0),
+        range("a", "\0", 1),
+    ];
+    let read = |request| driver.state.range_held(request, Total::Counted).unwrap();
+    let held = requests.each_ref().map(read);
+    assert!(driver.state.is_holding());
+    driver.state.commit_held().unwrap();
+    let committed = requests.map(|request| Some(driver.reader.range(&request).unwrap()));
+    assert_eq!(held, committed);
+}
+
+#[test]
+fn a_long_read_is_left_to_a_reader() {
+    let mut driver = Driver::new();
+    for number in 0..3_000 {
+        hold(&mut driver, put(&format!("many{number}"), ""));
+    }
+    for key in ["large1", "large2"] {
+        hold(&mut driver, put(key, &"x".repeat(1 << 20)));
+    }
+    let past = RangeRequest {
+        revision: 2,
+        ..range("many0", "", 0)
+    };
+    for request in [
+        range("m", "n", 0),
+        range("m", "n", 1),
+        range("l", "m", 0),
+        past,
+    ] {
+        let answer = driver.state.range_held(&request, Total::Counted).unwrap();
+        assert!(answer.is_none(), "{request:?}");
+    }
+    assert!(driver.state.is_holding());
 }

@@ -9,7 +9,7 @@ use quorate::proto::store::{LogId, command::Body};
 use quorate::raft::journal::{self, Journal, JournalReader, Piggyback, Step};
 use quorate::raft::types::{self, Entry, Payload, Vote};
 use quorate::runtime::Disk as _;
-use quorate::state::{self, Durability, Reader, State, command};
+use quorate::state::{self, Durability, Reader, State, Total, command};
 use quorate::storage::sqlite::{DatabaseError, Databases, Layout, OpenMode};
 use quorate_sim::disk::{CrashMode, Disk, DiskFault, DiskFaults, Rate};
 use quorate_sim::seed::Seed;
@@ -306,4 +306,41 @@ fn whatever_a_log_promised_is_there_through_failing_syncs_and_crashes() {
         assert!(promised_last > 50, "seed {seed} lived: {promised_last}");
         assert!(disk.fired().contains_key(&DiskFault::SyncError));
     }
+}
+
+/// If the state went on, later batches would be written without the held ones.
+#[test]
+fn state_whose_read_failed_inside_its_transaction_does_nothing_more() {
+    let (disk, place) = disk(1);
+    let hold = |state: &mut State, index: u64| {
+        let put = command(Body::Put(PutRequest {
+            key: index.to_string().into(),
+            value: vec![1; 100_000].into(),
+            ..PutRequest::default()
+        }));
+        let mut batch = state.begin().unwrap();
+        batch
+            .apply(LogId { term: 1, index }, Some(&put), None)
+            .unwrap();
+        batch.hold(1).unwrap();
+    };
+    let open = || State::open(&place, OpenMode::CreateIfMissing).unwrap();
+    hold(&mut open(), 1);
+    // The first value is in no cache now.
+    let mut state = open();
+    hold(&mut state, 2);
+    disk.set_faults(DiskFaults {
+        read_error: Rate::ALWAYS,
+        ..DiskFaults::none()
+    });
+    let first = RangeRequest {
+        key: "1".into(),
+        ..RangeRequest::default()
+    };
+    state.range_held(&first, Total::Counted).unwrap_err();
+    disk.heal();
+    assert!(state.is_lost() && state.begin().is_err());
+    state.range_held(&first, Total::Counted).unwrap_err();
+    drop(state);
+    assert_eq!(open().applied().log_id.unwrap().index, 1);
 }

@@ -1,6 +1,7 @@
 //! Watches of clients while nodes are cut off, and while nothing happens.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
@@ -16,11 +17,14 @@ use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::World;
+use tonic::codegen::{Service as _, http};
 use tonic::{Request, Status};
 
 use super::secs;
 
 over_both_engines![
+    watcher_of_a_follower_hears_of_a_write_at_once,
+    node_that_is_cut_off_is_not_ready_and_its_watch_catches_up_within_two_seconds,
     quiet_watch_is_told_its_progress,
     watches_of_nodes_that_were_cut_off_go_on_or_end_within_two_seconds,
 ];
@@ -28,13 +32,23 @@ over_both_engines![
 /// The responses of a watch, and how it ended.
 type Told = Arc<Mutex<Vec<Result<WatchResponse, Status>>>>;
 
+/// The options of a watch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wants {
+    EventsOnly,
+    /// An error when the node has no leader.
+    Leader,
+    /// Periodic notifications.
+    Progress,
+}
+
 /// Watches all keys through a node, from a client on the same machine.
-fn watch<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, progress_notify: bool) -> Told {
+fn watch<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, wants: Wants) -> Told {
     let told = Told::default();
     let (host, heard) = (HostId::new(number), Arc::clone(&told));
     let create = WatchCreateRequest {
         range_end: b"\0".as_slice().into(),
-        progress_notify,
+        progress_notify: wants == Wants::Progress,
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest {
@@ -44,8 +58,10 @@ fn watch<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, progress_notify: 
         let requests = stream::iter([create]).chain(stream::pending());
         let mut request = Request::new(requests);
         request.extensions_mut().insert(LongLived);
-        let required = "true".parse().expect("the word is ASCII");
-        request.metadata_mut().insert("hasleader", required);
+        if wants == Wants::Leader {
+            let required = "true".parse().expect("the word is ASCII");
+            request.metadata_mut().insert("hasleader", required);
+        }
         let channel = client_channel::<SimulatedRuntime<E>>(host, secs(3));
         let answers = WatchClient::new(channel).watch(request).await;
         let mut answers = answers.expect("the node is up").into_inner();
@@ -62,7 +78,10 @@ fn watch<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, progress_notify: 
 /// As in etcd, a watcher that wants to know hears every ten minutes that nothing has happened.
 fn quiet_watch_is_told_its_progress<E: Engine>() {
     in_cluster::<E, _>(Seed::new(19), Options::none(1), Keep::Last(60), |cluster| {
-        let (told, silent) = (watch(cluster, 1, true), watch(cluster, 1, false));
+        let (told, silent) = (
+            watch(cluster, 1, Wants::Progress),
+            watch(cluster, 1, Wants::EventsOnly),
+        );
         cluster.advance(secs(12 * 60));
         let told = told.lock().expect("no panic");
         let last = told.last().expect("it was created").as_ref();
@@ -86,7 +105,7 @@ fn watches_of_nodes_that_were_cut_off_go_on_or_end_within_two_seconds<E: Engine>
         let voter = votes.iter().find(|number| **number != leader);
         let cut_off = [*voter.expect("two of three follow"), spares[0]];
         for lasts in [secs(1), secs(8), secs(40)] {
-            let watches = cut_off.map(|number| watch(cluster, number, false));
+            let watches = cut_off.map(|number| watch(cluster, number, Wants::Leader));
             let cut = cluster.partition(&cut_off).rules();
             let key = format!("after {lasts:?}");
             cluster.put(leader, &key, "value").expect("two of three");
@@ -104,6 +123,67 @@ fn watches_of_nodes_that_were_cut_off_go_on_or_end_within_two_seconds<E: Engine>
                 };
                 assert!(told.iter().any(is_it), "n{number} is silent {key}");
             }
+            cluster.converge(secs(60)).expect("it is whole again");
+        }
+    });
+}
+
+/// The number of events of a watch that goes on.
+fn events(told: &Told) -> usize {
+    let told = told.lock().expect("no panic");
+    let answers = told
+        .iter()
+        .map(|answer| answer.as_ref().expect("it goes on"));
+    answers.map(|answer| answer.events.len()).sum()
+}
+
+/// The leader holds the notice of a commit back for a tenth of a heartbeat, but not from watchers.
+fn watcher_of_a_follower_hears_of_a_write_at_once<E: Engine>() {
+    let options = Options {
+        heartbeat: Duration::from_millis(500),
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(21), options, Keep::Last(60), |cluster| {
+        let leader = cluster.leader().expect("a cluster that was formed has one");
+        let told = watch(cluster, 1 + leader % 3, Wants::EventsOnly);
+        for writes in 1..=10 {
+            cluster.put(leader, "key", "value").expect("nothing fails");
+            cluster.advance(Duration::from_millis(20));
+            assert_eq!(events(&told), writes);
+        }
+    });
+}
+
+/// The HTTP status of a node's `/readyz`.
+fn readiness<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16) -> u16 {
+    let host = HostId::new(number);
+    let request = http::Request::get("/readyz").body(tonic::body::Body::empty());
+    let mut channel = client_channel::<SimulatedRuntime<E>>(host, secs(20));
+    let asked = channel.call(request.expect("the path is valid"));
+    let asked = async { asked.await.expect("the node is up").status().as_u16() };
+    cluster
+        .world()
+        .run(host, secs(30), asked)
+        .expect("it answers")
+}
+
+/// The client does not ask for an error, so the watch has to go on. The node leads before the cut.
+fn node_that_is_cut_off_is_not_ready_and_its_watch_catches_up_within_two_seconds<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(22), Options::none(3), Keep::Last(60), |cluster| {
+        for lasts in [secs(1), secs(8), secs(40)] {
+            let leader = cluster.leader().expect("the cluster is whole");
+            let told = watch(cluster, leader, Wants::EventsOnly);
+            assert_eq!(readiness(cluster, leader), 200);
+            let cut = cluster.partition(&[leader]).rules();
+            cluster
+                .put_through(leader, "key", "value")
+                .expect("two of three");
+            assert_eq!(readiness(cluster, leader), 503);
+            cluster.advance(lasts);
+            assert_eq!(events(&told), 0);
+            let _ = cluster.world().mend(&cut);
+            cluster.advance(secs(2));
+            assert_ne!(events(&told), 0, "it is silent after {lasts:?}");
             cluster.converge(secs(60)).expect("it is whole again");
         }
     });
