@@ -7,6 +7,7 @@ use tonic::Code;
 
 use super::certificates::Certificates;
 use super::known_members::KnownMembers;
+use super::lasting_failure::LastingFailure;
 use super::leader_search::LeaderSearch;
 use super::member_changes::MemberChanges;
 use crate::proto::join::Description;
@@ -27,6 +28,7 @@ impl<R: Runtime> Announcer<R> {
     pub(super) async fn run(self) {
         // The certificate names the hosts under which clients reach this node.
         let mut certificate_is_old = false;
+        let mut failure = LastingFailure::default();
         loop {
             let view = self.members.view();
             let Some(row) = view.members.get(&self.replica.peers().identity().node) else {
@@ -65,9 +67,16 @@ impl<R: Runtime> Announcer<R> {
             }
             if certificate_is_old {
                 match self.certificates.renew().await {
-                    Ok(()) => certificate_is_old = false,
+                    Ok(()) => {
+                        certificate_is_old = false;
+                        if failure.ends() {
+                            tracing::info!("the certificate names the new addresses");
+                        }
+                    }
                     Err(error) => {
-                        tracing::warn!(error, "the certificate still names the old addresses");
+                        if failure.begins(&error) {
+                            tracing::warn!(error, "the certificate still names the old addresses");
+                        }
                     }
                 }
             }

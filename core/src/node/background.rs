@@ -9,6 +9,7 @@ use super::announcer::Announcer;
 use super::certificates::Certificates;
 use super::handle::NodeHandle;
 use super::known_members::KnownMembers;
+use super::lasting_failure::LastingFailure;
 use super::leader_watch::LeaderWatch;
 use super::node_record::RecordFile;
 use super::quota_guard::QuotaGuard;
@@ -190,6 +191,7 @@ struct FirstCommand<R: Runtime> {
 
 impl<R: Runtime> FirstCommand<R> {
     async fn run(self) {
+        let mut failure = LastingFailure::default();
         while self.record.holds_log() && matches!(self.members.roster(), Ok(None)) {
             let me = self.replica.peers().identity();
             let membership = self.replica.membership();
@@ -210,7 +212,9 @@ impl<R: Runtime> FirstCommand<R> {
                     trusted_cas: trusted.collect(),
                     at_ms: R::wall().millis(),
                 };
-                if let Err(error) = self.replica.command(Body::ClusterInit(init)).await {
+                if let Err(error) = self.replica.command(Body::ClusterInit(init)).await
+                    && failure.begins(&error)
+                {
                     tracing::warn!(%error, "the cluster's first command was not answered; it is tried again");
                 }
             }

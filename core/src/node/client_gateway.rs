@@ -13,6 +13,7 @@ use tonic::{Code, Status};
 use tower_service::Service as _;
 
 use super::etcd_backend::EtcdBackend;
+use super::forwarding_slots::{ForwardingSlots, Slot};
 use super::known_members::KnownMembers;
 use super::node_record::RecordFile;
 use crate::etcd::{ClientApi, METRICS_PATH};
@@ -46,13 +47,17 @@ pub(super) struct ClientGateway<R: Runtime> {
     pub(super) record: Arc<RecordFile<R::Disk>>,
     pub(super) members: Arc<KnownMembers<R>>,
     pub(super) api: Arc<ClientApi<R, EtcdBackend<R>>>,
+    pub(super) slots: ForwardingSlots,
 }
 
 impl<R: Runtime> ClientGateway<R> {
     async fn forward(&self, request: Request) -> Result<http::Response<Body>, Status> {
         let peers = self.replica.peers();
         let holders = self.members.holders();
-        pass_on(holders.into_iter().map(|node| peers.channel(node)), request).await
+        let slot = self.slots.take().ok_or(EtcdError::TooManyRequests)?;
+        let connection = slot.connection;
+        let channel = |node| peers.forwarding_channel(node, connection);
+        pass_on(holders.into_iter().map(channel), request, slot).await
     }
 }
 
@@ -61,6 +66,7 @@ impl<R: Runtime> ClientGateway<R> {
 async fn pass_on<R: Runtime>(
     members: impl Iterator<Item = Channel<R>>,
     request: Request,
+    slot: Slot,
 ) -> Result<http::Response<Body>, Status> {
     for mut member in members {
         match member.reach().await {
@@ -73,6 +79,7 @@ async fn pass_on<R: Runtime>(
                     let passed = Passed {
                         body: Some(body),
                         has_deadline,
+                        _slot: slot,
                     };
                     Body::from(tonic::body::Body::new(passed))
                 }));
@@ -100,6 +107,7 @@ fn in_etcd_s_words(status: Status, has_deadline: bool) -> Status {
 struct Passed<R: Runtime> {
     body: Option<ChannelBody<R>>,
     has_deadline: bool,
+    _slot: Slot,
 }
 
 impl<R: Runtime> http_body::Body for Passed<R> {
@@ -239,7 +247,8 @@ mod tests {
             _: Arc<Connection<()>>,
             request: Request,
         ) -> http::Response<Body> {
-            let answered = pass_on(self.0.iter().cloned(), request);
+            let slot = ForwardingSlots::new().take().unwrap();
+            let answered = pass_on(self.0.iter().cloned(), request, slot);
             answered.await.unwrap_or_else(Status::into_http)
         }
     }

@@ -162,7 +162,8 @@ fn describe(expulsion: Expulsion) -> String {
         }
     };
     format!(
-        "{what}. To come back, this machine has to join anew: stop the node, move its data directory \
-         aside, and run the line that `quorate add-node` prints on a member"
+        "{what}. If `quorate status` on another node shows a leader, this machine has to join anew: \
+         stop the node, move its data directory aside, and run the line that `quorate add-node` \
+         prints there"
     )
 }

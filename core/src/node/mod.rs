@@ -17,6 +17,7 @@
 //! | `status_board.rs` | the status of the cluster, and this node's own report |
 //! | `access.rs` | authorization: which node may call which service |
 //! | `client_gateway.rs` | the client port: a spare forwards to a member that holds data |
+//! | `forwarding_slots.rs` | how many requests a spare forwards at a time |
 //! | `etcd_backend.rs` | the node behind the etcd services |
 //! | `user_tokens.rs`, `jwt.rs` | tokens of users who have shown their password |
 //! | `node_metrics.rs`, `process_metrics.rs` | the node's part of `/metrics` |
@@ -26,6 +27,7 @@
 //! | `certificates.rs` | renewed certificates, and certificates for clients |
 //! | `member_changes.rs` | how a member changes its row, leaves, and is removed |
 //! | `background.rs` | the list of background tasks, and the short ones |
+//! | `lasting_failure.rs` | a task that retries logs its failure once |
 //! | `announcer.rs` | brings this node's row of the member table up to date |
 //! | `raft_keeper.rs` | starts Raft again after an error of the disk |
 //! | `space_guard.rs` | stops writes before the disk is full |
@@ -54,12 +56,14 @@ mod client_gateway;
 pub mod config;
 mod context;
 mod etcd_backend;
+mod forwarding_slots;
 mod handle;
 mod identity;
 mod join;
 mod join_staging;
 pub mod jwt;
 mod known_members;
+mod lasting_failure;
 mod leader_call;
 mod leader_messages;
 mod leader_search;
@@ -125,6 +129,7 @@ use access::AccessControl;
 use client_gateway::ClientGateway;
 use config::{ClientAccess, NodeConfig};
 use etcd_backend::EtcdBackend;
+use forwarding_slots::ForwardingSlots;
 use identity::StartingNode;
 use membership_service::MembershipService;
 use node_metrics::NodeMetrics;
@@ -133,8 +138,8 @@ use raft_keeper::RaftKeeper;
 /// Connections at the peers' port at a time: a cluster of a hundred nodes has a few hundred.
 pub const MAX_PEER_CONNECTIONS: u32 = 1024;
 
-/// Connections of one member at the peers' port. A member opens one, and again one when the network
-/// broke or its certificate is new.
+/// Connections of one member at the peers' port. A member opens one, and a spare up to four more.
+/// It opens them again when the network broke or its certificate is new.
 const MAX_CONNECTIONS_PER_MEMBER: u32 = 16;
 
 /// Limits for strangers that want to join. A joiner makes two calls, each within ten seconds
@@ -445,6 +450,7 @@ impl<R: Runtime> Node<R> {
             record: Arc::clone(&context.record),
             members: Arc::clone(&context.members),
             api: Arc::clone(&self.api),
+            slots: ForwardingSlots::new(),
         });
         let config = &context.config;
         let options = ServerOptions {

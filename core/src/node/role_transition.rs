@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::NodeError;
 use super::known_members::KnownMembers;
+use super::lasting_failure::LastingFailure;
 use super::node_record::RecordFile;
 use crate::membership::Role;
 use crate::raft::replica::Replica;
@@ -74,17 +75,19 @@ impl<R: Runtime> RoleTransition<R> {
     /// Applies the role that the member view gives this node, whenever the view changes.
     pub(super) async fn run(&self) {
         let mut views = self.members.shared().subscribe();
-        let (mut troubled, mut is_told) = (false, false);
+        let (mut failure, mut is_told) = (LastingFailure::default(), false);
         loop {
             if let Err(error) = self.apply_role(is_told).await {
-                tracing::error!(%error, "the node cannot take up its role; it tries again");
+                if failure.begins(&error) {
+                    tracing::error!(%error, "the node cannot take up its role; it tries again");
+                }
                 self.replica.trouble().set(Some(error.to_string()));
-                troubled = true;
                 R::sleep(self.replica.timing().request_timeout()).await;
                 continue;
             }
             // Meanwhile the role may have changed to one that needs nothing.
-            if std::mem::take(&mut troubled) {
+            if failure.ends() {
+                tracing::info!("the node has taken up its role");
                 self.replica.trouble().set(None);
             }
             if views.changed().await.is_err() {

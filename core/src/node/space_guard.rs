@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::lasting_failure::LastingFailure;
 use crate::ids::NodeId;
 use crate::raft::log_size::FreeSpace;
 use crate::raft::replica::Replica;
@@ -38,6 +39,7 @@ impl<R: Runtime> SpaceGuard<R> {
         let trouble = replica.trouble();
         let mut reserved = !trouble.is_full() && directory.reserve(limits.reserve).is_ok();
         let mut round = ROUND;
+        let mut shrinking = LastingFailure::default();
         loop {
             R::sleep(round).await;
             let room = if trouble.is_full() {
@@ -83,8 +85,12 @@ impl<R: Runtime> SpaceGuard<R> {
             } else {
                 SCARCE_ROUND
             };
-            if trouble.is_full() {
-                self.shrink_files().await;
+            if !trouble.is_full() {
+                shrinking.ends();
+            } else if let Err(error) = self.shrink_files().await
+                && shrinking.begins(&error)
+            {
+                tracing::warn!(error, "the databases could not be made smaller");
             }
             if trouble.is_full() && replica.leads() {
                 self.transfer_leadership().await;
@@ -93,20 +99,24 @@ impl<R: Runtime> SpaceGuard<R> {
     }
 
     /// Gives free pages of the databases back to the full disk.
-    async fn shrink_files(&self) {
+    async fn shrink_files(&self) -> Result<(), String> {
         let Some(defragmenter) = self.replica.upkeep().defragmenter() else {
-            return;
+            return Ok(());
         };
         for _ in 0..SHRINK_STEPS {
-            match defragmenter.step(SHRINK_BYTES).await {
-                Ok(Shrink::More) => {}
-                Ok(Shrink::Done | Shrink::NeedsRoom(_)) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "the databases could not be made smaller");
-                    return;
+            let step = defragmenter.step(SHRINK_BYTES).await;
+            match step.map_err(|error| error.to_string())? {
+                Shrink::More => {}
+                Shrink::Done => break,
+                Shrink::NeedsRoom(bytes) => {
+                    let needed = bytes.next_multiple_of(SHRINK_BYTES) >> 20;
+                    return Err(format!(
+                        "free {needed} MiB on the disk, then run `etcdctl defrag`"
+                    ));
                 }
             }
         }
+        Ok(())
     }
 
     /// Hands leadership to a voter with room, since a leader that takes no writes keeps the whole

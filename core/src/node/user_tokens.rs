@@ -5,7 +5,9 @@
 //! nothing has to be replicated, and no secret is stored.
 //!
 //! As in etcd, a token lives for [`LIFE`], and longer on a node where it is used again within that
-//! time. A node remembers the tokens that it has seen, so it verifies each signature once.
+//! time. A node remembers the tokens that it has seen, so it verifies each signature once. A node
+//! that sees a token for the first time has only the signer's clock to go by. Unlike etcd, it
+//! accepts a token that is older by up to [`clock_skew::LIMIT`].
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -264,5 +266,22 @@ mod tests {
             tokens.remember(&number.to_string(), ann(), Bytes::new());
         }
         assert_eq!(tokens.seen.lock().unwrap().len(), REMEMBERED);
+    }
+
+    #[test]
+    fn a_token_lives_while_it_is_used_and_then_expires() {
+        let (tokens, voter) = (UserTokens::<TokioRuntime>::new(), view(Role::Voter));
+        let token = tokens.issue(ClusterId(1), &key(1), &ann());
+        let pass = |time: Duration| {
+            for seen in tokens.seen.lock().unwrap().values_mut() {
+                seen.until = seen.until - time;
+            }
+        };
+        for _ in 0..4 {
+            pass(LIFE / 2);
+            assert_eq!(tokens.owner(&voter, &token), Some(ann()));
+        }
+        pass(LIFE);
+        assert_eq!(tokens.owner(&voter, &token), None);
     }
 }

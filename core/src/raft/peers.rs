@@ -1,4 +1,4 @@
-//! The other nodes: their addresses, one channel to each, and whether they answer.
+//! The other nodes: their addresses, the channels to each, and whether they answer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{ReportRequest, ReportResponse};
 use crate::runtime::{Instant, Runtime};
 use crate::tls::handshake::NodeTls;
-use crate::transport::{Channel, ChannelOptions, PEER_MESSAGE_BYTES};
+use crate::transport::{Channel, ChannelOptions, PEER_MESSAGE_BYTES, Windows};
 
 /// A client of a peer's service.
 pub type Client<R> = PeerClient<Channel<R>>;
@@ -25,12 +25,21 @@ pub struct Peers<R: Runtime> {
     identity: Identity,
     options: ChannelOptions,
     tls: NodeTls<R>,
-    channels: Mutex<BTreeMap<NodeId, Channel<R>>>,
+    channels: Mutex<BTreeMap<(NodeId, Purpose), Channel<R>>>,
     reachability: Mutex<BTreeMap<NodeId, Reachability>>,
     /// How long heartbeats and their answers were on their way.
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
     /// When a leader was last heard from, in nanoseconds of the runtime's clock.
     heard_leader: AtomicU64,
+}
+
+/// The calls that share a connection to a peer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Purpose {
+    /// This node's own calls.
+    Own,
+    /// Requests of clients, on the connection of this number.
+    Forwarding(usize),
 }
 
 /// A call to a peer. Dropped without an outcome, it was given up.
@@ -93,7 +102,7 @@ impl<R: Runtime> Peers<R> {
         &self.tls
     }
 
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<NodeId, Channel<R>>> {
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Purpose), Channel<R>>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,7 +110,7 @@ impl<R: Runtime> Peers<R> {
     pub fn forget_removed(&self) {
         let view = self.tls.view().get();
         self.channels()
-            .retain(|node, _| view.members.contains_key(node));
+            .retain(|(node, _), _| view.members.contains_key(node));
         self.reachability()
             .retain(|node, _| view.members.contains_key(node));
         self.round_trips()
@@ -219,13 +228,23 @@ impl<R: Runtime> Peers<R> {
         MembershipClient::new(self.channel(node))
     }
 
-    /// The channel to `node` itself, for requests that are forwarded as they are.
+    /// The channel for this node's own calls to `node`.
     #[must_use]
     pub fn channel(&self, node: NodeId) -> Channel<R> {
-        let mut channels = self.channels();
-        let channel = channels
-            .entry(node)
-            .or_insert_with(|| Channel::new(self.tls.dial(node), self.options.clone()));
-        channel.clone()
+        self.channel_for(node, Purpose::Own, Windows::RESPONSES)
+    }
+
+    /// A channel to `node` for requests of clients. Each `number` has a connection of its own.
+    #[must_use]
+    pub fn forwarding_channel(&self, node: NodeId, number: usize) -> Channel<R> {
+        self.channel_for(node, Purpose::Forwarding(number), Windows::FORWARDED)
+    }
+
+    fn channel_for(&self, node: NodeId, purpose: Purpose, windows: Windows) -> Channel<R> {
+        let open = || Channel::with_windows(self.tls.dial(node), self.options.clone(), windows);
+        self.channels()
+            .entry((node, purpose))
+            .or_insert_with(open)
+            .clone()
     }
 }

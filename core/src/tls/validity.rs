@@ -91,7 +91,10 @@ impl Validity {
         let (expires, due) = (self.not_after, self.renewal_due());
         if now > expires {
             format!(
-                "expired at {expires}: no other node accepts it. Remove the node from its cluster, move its data directory aside and join anew"
+                "expired at {expires}: no other node accepts it. Check this machine's clock \
+                 first. If `quorate status` on another node shows a leader, remove this node \
+                 there, move its data directory aside and join anew. If no node has a leader, \
+                 keep every directory and see `quorate recover --help`"
             )
         } else if now < self.not_before {
             format!("not good before {}: a clock is wrong", self.not_before)
@@ -150,5 +153,14 @@ mod tests {
     fn no_time_is_out_of_range() {
         assert_eq!(date(WallTime::from_millis(u64::MAX)).year(), 9999);
         assert_eq!(date(WallTime::from_millis(0)).year(), 1970);
+    }
+
+    #[test]
+    fn advice_for_an_expired_certificate_keeps_the_only_copy() {
+        let validity = Validity::starting(WallTime::from_millis(1 << 40), Duration::from_secs(1));
+        let advice = validity.in_words(WallTime::from_millis(1 << 41));
+        let (before, after) = advice.split_once("aside").unwrap();
+        assert!(before.contains("clock") && before.contains("shows a leader"));
+        assert!(after.contains("quorate recover"));
     }
 }

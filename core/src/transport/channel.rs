@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::hyper_rt::{RuntimeTimer, TaskExecutor};
-use super::{Body, Dial, deadline};
+use super::{Body, Dial, Windows, deadline};
 use crate::runtime::{Instant, Runtime, timeout};
 
 /// Timeouts of a channel and its connection.
@@ -103,10 +103,15 @@ enum Link {
 impl<R: Runtime> Channel<R> {
     /// Creates a channel to the peer that `dial` reaches, without dialing.
     pub fn new<D: Dial>(dial: D, options: ChannelOptions) -> Self {
+        Self::with_windows(dial, options, Windows::RESPONSES)
+    }
+
+    /// Like [`Channel::new`], with these flow-control windows for responses.
+    pub fn with_windows<D: Dial>(dial: D, options: ChannelOptions, windows: Windows) -> Self {
         let dial = Arc::new(dial);
         let with = options.clone();
         let connect: Connect =
-            Box::new(move || Box::pin(connect::<R, D>(Arc::clone(&dial), with.clone())));
+            Box::new(move || Box::pin(connect::<R, D>(Arc::clone(&dial), with.clone(), windows)));
         Self(Arc::new(Shared {
             connect,
             options,
@@ -256,11 +261,14 @@ impl<R: Runtime> Shared<R> {
 async fn connect<R: Runtime, D: Dial>(
     dial: Arc<D>,
     options: ChannelOptions,
+    windows: Windows,
 ) -> Result<Sender, String> {
     let connected = timeout::<R, _>(options.connect_timeout, async {
         let stream = dial.dial().await.map_err(|error| error.to_string())?;
         let handshake = Builder::new(TaskExecutor::<R>::new())
             .timer(RuntimeTimer::<R>::new())
+            .initial_stream_window_size(windows.stream)
+            .initial_connection_window_size(windows.connection)
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout)
             .keep_alive_while_idle(true)

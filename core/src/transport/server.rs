@@ -64,6 +64,17 @@ impl Windows {
         stream: 256 << 10,
         connection: 4 << 20,
     };
+    /// For a caller that reads its responses itself. These are hyper's defaults.
+    pub const RESPONSES: Self = Self {
+        stream: 2 << 20,
+        connection: 5 << 20,
+    };
+    /// For responses that a spare passes on. Its clients may never read them, so the window of the
+    /// connection holds those of all its streams.
+    pub const FORWARDED: Self = Self {
+        stream: 64 << 10,
+        connection: 128 << 20,
+    };
 }
 
 /// The limits of a listener.

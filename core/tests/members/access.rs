@@ -183,3 +183,19 @@ fn a_spare_says_where_a_command_works_and_other_flags_are_seen() {
     );
     assert!(text.contains("the first to expire is that of "), "{text}");
 }
+
+#[test]
+fn a_node_issues_and_verifies_json_web_tokens() {
+    let mut world = World::new();
+    let secret = world.path("secret");
+    std::fs::write(&secret, "a secret").unwrap();
+    let setting = format!("jwt,sign-method=HS256,priv-key={}", secret.display());
+    world.start("a", &["start", "--auth-token", &setting]);
+    clients::enable_authentication(world.channel("a"), "secret");
+    let token = clients::login(world.channel("a"), "secret");
+    assert_eq!(token.split('.').count(), 3, "{token}");
+    assert_eq!(clients::put_with_token(world.channel("a"), &token), Ok(()));
+    let (unsigned, _) = token.rsplit_once('.').unwrap();
+    let refused = clients::put_with_token(world.channel("a"), &format!("{unsigned}."));
+    assert!(refused.unwrap_err().contains("invalid auth token"));
+}

@@ -12,6 +12,7 @@ mod measure;
 mod memory;
 mod refusals;
 mod unplugged;
+mod unread;
 mod world;
 
 use std::fs;
@@ -75,6 +76,11 @@ fn three_lines_make_a_highly_available_cluster_and_status_tells_the_truth() {
         );
         sleep(Duration::from_millis(100));
     }
+    let said = world.ask("a", &["status"]);
+    let mut lines: Vec<_> = said.out.lines().chain(said.err.lines()).collect();
+    lines.retain(|line| !line.is_empty());
+    lines.sort_unstable();
+    assert!(lines.windows(2).all(|pair| pair[0] != pair[1]), "{said:?}");
 }
 
 #[test]

@@ -87,6 +87,7 @@ fn lines_that_are_worthless_say_why_and_change_nothing() {
     said.refused(USAGE, "cut off");
     let said = join(&mut world, &named.replacen('/', "x/", 1), "b", &[]);
     assert_eq!(said.code, Some(USAGE), "{said:?}");
+    assert_eq!(said.err.matches("the join line").count(), 1, "{said:?}");
 }
 
 #[test]

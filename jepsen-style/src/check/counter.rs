@@ -180,4 +180,11 @@ mod tests {
             prop_assert_eq!(report.verdict, expected, "{}", report);
         }
     }
+
+    #[test]
+    fn a_counter_that_was_never_read_is_unknown_and_says_why() {
+        let report = Counter.check(&history(vec![ok(0, (1, 2), "add", 1, 1)]));
+        assert_eq!(report.verdict, Verdict::Unknown);
+        assert!(report.to_string().contains("Jepsen calls this valid"));
+    }
 }
