@@ -1,4 +1,4 @@
-//! What an operator does with a running node through etcd's calls.
+//! Tests of the etcd calls that an operator makes to a running node.
 
 use std::path::Path;
 use std::time::Duration;

@@ -43,7 +43,7 @@ pub struct RunReport {
     pub checks: BTreeMap<String, Verdict>,
     /// How often each fault really happened.
     pub faults: BTreeMap<String, u64>,
-    /// How often nodes told each event about themselves, recovery paths included.
+    /// How often nodes reported each event about themselves, recovery paths included.
     pub recoveries: BTreeMap<String, u64>,
     /// Everything that the run varied.
     pub options: String,

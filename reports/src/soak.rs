@@ -60,7 +60,7 @@ pub struct ScenarioSum {
     pub cpu_seconds: f64,
     /// How often each fault struck. 0 means that the fault could have struck and never did.
     pub faults: BTreeMap<String, u64>,
-    /// How often nodes told each event about themselves.
+    /// How often nodes reported each event about themselves.
     pub recoveries: BTreeMap<String, u64>,
     /// The verdicts of each checker by name.
     pub checks: BTreeMap<String, Verdicts>,

@@ -38,7 +38,7 @@ pub struct Lanes {
     pub nodes: Vec<Node>,
     /// Faults, by the time of their beginning.
     pub faults: Vec<Fault>,
-    /// The log lines of nodes, and events that nodes told about themselves.
+    /// The log lines of nodes, and events that nodes reported about themselves.
     pub log: Vec<LogLine>,
     /// When all faults were ended for the last time.
     pub healed: Option<u64>,

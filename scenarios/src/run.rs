@@ -64,7 +64,7 @@ pub struct Run {
     pub judged: Report,
     /// The trace, to be compared with another run of the seed.
     pub recording: Recording,
-    /// What nodes logged, if the whole trace was kept.
+    /// The log lines of the nodes, if the whole trace was kept.
     pub log: Vec<LogLine>,
 }
 

@@ -31,9 +31,9 @@ pub struct Scenario {
     pub marks: &'static [&'static str],
     /// The largest drift of a clock, in millionths.
     pub largest_drift: i32,
-    /// What the clients do.
+    /// The kind of operations that the clients run.
     pub usage: Usage,
-    /// How much of it they do.
+    /// The amount of work that the clients do.
     pub workload: Workload,
     /// Whether every node has a watcher.
     pub watched: bool,

@@ -1,4 +1,4 @@
-//! What the clients of a scenario do, and how their answers are judged.
+//! The operations of a scenario's clients, and the checks of their results.
 
 use std::time::Duration;
 

@@ -56,7 +56,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a client waits for an answer, and for a connection that does not answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What one watcher was told.
+/// The events and lists that one watcher received.
 #[derive(Clone, Debug, Default)]
 pub struct Followed {
     /// The events, stream by stream.
@@ -88,7 +88,7 @@ pub struct Follower {
 pub struct Watched {
     /// Every change of the run, if the archive has it.
     pub truth: Option<Vec<Change>>,
-    /// What each watcher was told.
+    /// The events and lists that each watcher received.
     pub followed: Vec<Followed>,
     /// The nodes whose watchers did not see the last write in time.
     pub silent: Vec<HostId>,

@@ -32,7 +32,7 @@ pub struct Machine {
     gate: Mutex<Gate>,
     /// The same as in the gate, to be read without a lock.
     paused: AtomicBool,
-    /// What tasks on the machine have done to others, for intruders.
+    /// Counts of the actions that intruders on this machine have taken against other machines.
     deeds: Mutex<BTreeMap<&'static str, u64>>,
     slowness: Mutex<Slowness>,
     /// Whether the processor is slow, to be read without a lock.

@@ -70,7 +70,7 @@ pub struct Reader<S> {
 }
 
 impl<S: Read + Seek> Reader<S> {
-    /// Opens a file of `length` bytes. What follows them does not belong to it.
+    /// Opens a file of `length` bytes. Any later bytes of `source` are not part of the file.
     ///
     /// # Errors
     /// When it is no such file, or is cut off.

@@ -168,7 +168,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 }
 
-/// What is known of the past.
+/// The result of reading past changes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum History {
     /// A span of changes.

@@ -1,4 +1,4 @@
-//! What clients call, how it ends and how long it takes, under the names of gRPC's own metrics.
+//! Counts, status codes and durations of client calls, under gRPC's own metric names.
 
 use std::marker::PhantomData;
 use std::pin::Pin;

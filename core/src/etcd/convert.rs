@@ -48,7 +48,7 @@ pub(super) fn rejected(rejection: &Rejection) -> Status {
     error.into()
 }
 
-/// An error with its text only. What has ended the call itself keeps its code.
+/// Replaces an error's code with `Unknown`, unless the call was cancelled or timed out.
 pub(super) fn uncoded(status: Status) -> Status {
     match status.code() {
         Code::Cancelled | Code::DeadlineExceeded => status,

@@ -24,13 +24,13 @@ use crate::transport::ProvenUser;
 /// The headers in which etcd's clients send a token: the library, and programs that speak HTTP.
 const TOKEN_HEADERS: [&str; 2] = ["token", "authorization"];
 
-/// Who may make a call while authentication is on.
+/// The right that a call requires while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Right {
     /// Everybody.
     Anyone,
-    /// Everybody. Who may not watch is told so in the response to each watcher, as in etcd. The
-    /// client library then gets a new token.
+    /// Everybody. A client without permission is refused in the response to each watcher, as in
+    /// etcd. The client library then gets a new token.
     Watcher,
     /// Every user. [`Guarded`] and the state machine check the keys.
     User,
@@ -38,7 +38,7 @@ pub(super) enum Right {
     Root,
 }
 
-/// What a request says about its user.
+/// The credentials that a request carries.
 pub(super) struct Claim {
     token: Option<String>,
     /// The name in a client certificate.
@@ -227,7 +227,7 @@ impl<B: Backend> Backend for Guarded<B> {
         self.backend.renew_lease(id).await
     }
 
-    // What follows shows no keys, or is checked by the caller of the method.
+    // The methods below reveal no keys, or their callers check the permissions.
 
     /// Whoever sends changes to a client asks [`Backend::permits`] first.
     fn feed(&self) -> Option<Feed> {

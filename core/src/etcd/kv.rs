@@ -68,8 +68,8 @@ pub(super) async fn delete_range<B: Backend>(
     }
 }
 
-/// Refuses an encoded transaction with too many operations: an empty one takes two bytes there, and
-/// a hundred in memory.
+/// Refuses a transaction with too many operations before it is decoded. An empty operation takes
+/// two bytes on the wire, but about a hundred in memory.
 pub(super) fn inspect_txn(encoded: &[u8]) -> Result<(), Status> {
     validate::encoded_txn(encoded).map_err(|rejection| rejected(&rejection))
 }

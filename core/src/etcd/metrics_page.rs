@@ -12,7 +12,7 @@ use super::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use crate::metrics::{Exposition, Kind};
 use crate::transport::Limits;
 
-/// What the services count.
+/// The metrics of calls and watches.
 pub(super) struct ServiceMetrics {
     pub(super) calls: Arc<CallMetrics>,
     pub(super) watches: Arc<WatchMetrics>,
@@ -44,7 +44,7 @@ impl ServiceMetrics {
     }
 }
 
-/// Who this node is.
+/// Writes this node's id and versions.
 fn write_server(page: &mut Exposition, backend: &impl Backend) {
     let me = backend.identity().member.to_string();
     let mut id = page.metric("etcd_server_id", Kind::Gauge, "The id of this node.");

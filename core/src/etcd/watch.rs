@@ -105,7 +105,7 @@ impl<R: Runtime, B: Backend> WatchStream<R, B> {
         }
     }
 
-    /// Ends watchers whose keys the client may not read any more. What they have not been sent yet
+    /// Ends watchers whose keys the client may not read any more. Their backlog of unsent events
     /// is dropped.
     fn check_rights(&mut self) {
         let auth = self.backend.auth();

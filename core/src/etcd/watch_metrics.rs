@@ -20,7 +20,7 @@ struct Open {
     next: u64,
 }
 
-/// What a stream says of itself.
+/// The gauges of one watch stream.
 #[derive(Default)]
 struct Progress {
     watchers: Gauge,

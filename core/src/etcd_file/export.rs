@@ -31,7 +31,7 @@ pub struct Export {
     hash: Sha256,
 }
 
-/// What is being done.
+/// The current phase of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Measuring,

@@ -89,7 +89,7 @@ const fn unusable(bucket: &'static str, detail: &'static str) -> ImportError {
     ImportError::Record { bucket, detail }
 }
 
-/// What a file holds.
+/// A summary of a file's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The revision of the file.
@@ -149,7 +149,7 @@ impl<S: Read + Seek> Import<S> {
         Ok(Self { file, summary })
     }
 
-    /// What the file holds.
+    /// A summary of the file's contents.
     #[must_use]
     pub const fn summary(&self) -> &Summary {
         &self.summary

@@ -88,7 +88,7 @@ pub(super) struct StoredLease {
     pub(super) id: i64,
     #[prost(int64, tag = "2")]
     pub(super) ttl_seconds: i64,
-    /// What was left of it at the last checkpoint; 0 without one.
+    /// The remaining time to live at the last checkpoint; 0 without a checkpoint.
     #[prost(int64, tag = "3")]
     pub(super) remaining_seconds: i64,
 }

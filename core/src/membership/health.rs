@@ -109,7 +109,7 @@ impl NodeHealth {
         match lag {
             Some(entries) if entries <= policy.lag_limit => self.last_level = Some(now),
             Some(_) => {}
-            // It has no log, or a new one. What it had before says nothing of that.
+            // The member has no log, or a new one, so its earlier progress no longer counts.
             None => self.last_level = None,
         }
     }

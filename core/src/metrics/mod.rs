@@ -1,4 +1,4 @@
-//! What a node counts, and the text in which Prometheus reads it.
+//! A node's metrics and their encoding in the Prometheus text format.
 //!
 //! Counting is one atomic addition: no lock, no allocation and no clock. Whoever measures a
 //! duration takes the time from the runtime. Each node has its own counters, because a simulation

@@ -137,7 +137,7 @@ struct Header {
     typ: String,
 }
 
-/// What etcd's tokens say. Other claims are ignored.
+/// The claims of etcd's tokens. Other claims are ignored.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     username: String,

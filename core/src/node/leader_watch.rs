@@ -34,7 +34,7 @@ pub(super) struct LeaderWatch<R: Runtime> {
     searching: bool,
     /// For how many rounds the leader has answered this node and not reached it.
     unreached: u32,
-    /// What `status` says because of this watch.
+    /// The message that this watch has added to `status`.
     said: Option<String>,
 }
 

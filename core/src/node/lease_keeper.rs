@@ -31,7 +31,7 @@ const REVOKED_TOGETHER: usize = 100;
 /// Leases with a checkpoint in the same command.
 const WRITTEN_TOGETHER: usize = 1_000;
 
-/// The longest pause before something that failed is tried again. The state machine refuses
+/// The longest backoff before something that failed is tried again. The state machine refuses
 /// revocations for as long as an operator needs to end the alarm `CORRUPT`.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -362,7 +362,7 @@ impl<R: Runtime> LeaseKeeper<R> {
         let revoked = join_all(expired.into_iter().map(revoke)).await;
         let is_revoked = |answer: &_| matches!(answer, Ok(Response::LeaseRevoke(_)));
         if !revoked.iter().all(is_revoked) {
-            // Repeated after a pause.
+            // Repeated after a backoff.
             return Err(EtcdError::Timeout);
         }
         self.checkpoint().await?;

@@ -1,6 +1,6 @@
-//! What a node says of itself on the page `/metrics`: Raft, the disks, the cluster.
+//! A node's own metrics on the page `/metrics`: Raft, the disks, the cluster.
 //!
-//! What concerns the whole cluster is told by its leader only, so that a sum or a maximum over all
+//! Only the leader reports cluster-wide metrics, so that a sum or a maximum over all
 //! nodes is right.
 
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl<R: Runtime> NodeMetrics<R> {
         page.gauge(name, help, expires.seconds());
     }
 
-    /// What the state holds. A spare has none.
+    /// Writes the metrics of the state machine. A spare has none.
     async fn write_state(&self, page: &mut Exposition) {
         let Some(readers) = self.node.replica.committed() else {
             return;
@@ -173,7 +173,7 @@ impl<R: Runtime> NodeMetrics<R> {
     }
 }
 
-/// What the leader knows of the cluster. Other nodes write the names without values.
+/// Writes the leader's metrics of the cluster. Other nodes write the names without values.
 fn write_cluster(page: &mut Exposition, status: Option<&Status>) {
     let mut gauge = |name, help, value: Option<usize>| {
         let mut samples = page.metric(name, Kind::Gauge, help);

@@ -18,7 +18,7 @@ use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 /// Entries that are read and applied together, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// What is left of a log.
+/// The condition of a log and the contents that can still be read.
 pub(super) struct SurvivingLog {
     condition: Condition,
     /// None if the log cannot be opened.

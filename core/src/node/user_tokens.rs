@@ -33,7 +33,7 @@ const LIFE: Duration = Duration::from_secs(300);
 /// The most tokens that a node remembers. One more displaces the one that was not used for longest.
 const REMEMBERED: usize = 10_000;
 
-/// What a signature begins with, so that no other signature of a node is one of a token.
+/// The prefix of the signed bytes, so that no other signature of a node is valid for a token.
 const LABEL: &[u8] = b"quorate user token 1";
 
 /// The bytes of a public key, and of a signature.

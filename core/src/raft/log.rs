@@ -604,7 +604,8 @@ mod tests {
         assert_eq!(waiting.load(Ordering::Relaxed), 0);
     }
 
-    /// Group commit. A transaction writes a page or two, however little is in it.
+    /// Tests group commit. Each transaction writes at least one page, so a small WAL shows that the
+    /// appends shared transactions.
     #[tokio::test]
     #[expect(
         clippy::disallowed_methods,

@@ -16,7 +16,7 @@
 //! link its answer takes long, and after a loss of power it comes back. It knows best what it
 //! counted on.
 //!
-//! What a peer remembers may be a moment old, if the peer lost its power. So the node gives up its
+//! A peer that lost power may remember a slightly stale position. So the node gives up its
 //! vote in every term that another voter knows, and demands more of candidates for a while
 //! (`election_restriction.rs`).
 //!
@@ -59,7 +59,7 @@ pub struct RollbackCheck<R: Runtime> {
     instance: Arc<CurrentInstance<R>>,
     peers: Arc<Peers<R>>,
     timing: Timing,
-    /// What peers have sent by themselves, when they asked this node.
+    /// The recollections that peers sent with their own requests to this node.
     told: watch::Sender<BTreeMap<NodeId, Recollection>>,
     findings: Mutex<Findings>,
     /// The node stands for no election before its log reaches this index.
@@ -181,7 +181,7 @@ impl<R: Runtime> RollbackCheck<R> {
         self.timing.election().1 * 4
     }
 
-    /// What a peer says, if it keeps a log and answers.
+    /// Returns a peer's recollection, if the peer keeps a log and answers.
     async fn recollection_from(&self, node: NodeId) -> Option<(NodeId, Recollection)> {
         if let Some(told) = self.told_by(node).await {
             return Some((node, told));
@@ -196,8 +196,9 @@ impl<R: Runtime> RollbackCheck<R> {
         Some((node, said))
     }
 
-    /// What a peer sent by itself. When two nodes start at once, the one with the smaller id asks,
-    /// and the other waits a moment for it: one connection instead of two.
+    /// Returns the recollection that a peer sent unasked. When two nodes start at once, the one
+    /// with the smaller id asks, and the other waits a moment for it: one connection instead of
+    /// two.
     async fn told_by(&self, node: NodeId) -> Option<Recollection> {
         let mut told = self.told.subscribe();
         if node < self.peers.identity().node {

@@ -14,7 +14,7 @@ use crate::runtime::Instant;
 /// node without a leader asks after ten seconds who leads, and is then shown the members.
 const LONGEST_DOUBT: Duration = Duration::from_secs(20);
 
-/// What a peer says of this node and of itself.
+/// A peer's report of this node's position and of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Recollection {
     /// The position that it remembers of this node.

@@ -14,7 +14,7 @@ const DISK_FULL: &str = "its disk is nearly full: it takes no writes until there
 /// The least time between two log lines about failed reads.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
-/// What keeps a replica from writing. It outlives the Raft instances.
+/// The failures that keep a replica from writing. This record outlives the Raft instances.
 #[derive(Debug, Default)]
 pub struct Trouble {
     /// Why the node does not write, for people.

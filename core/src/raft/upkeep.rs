@@ -1,4 +1,4 @@
-//! What keeps the databases of a running replica small.
+//! Maintenance that keeps the databases of a running replica small.
 
 use std::io;
 use std::sync::Arc;

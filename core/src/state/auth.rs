@@ -89,7 +89,7 @@ impl SharedAuth {
     }
 }
 
-/// What a client may do.
+/// The permissions of a client.
 #[derive(Clone, Debug)]
 pub struct Rights<'a>(Scope<'a>);
 
@@ -97,7 +97,7 @@ pub struct Rights<'a>(Scope<'a>);
 enum Scope<'a> {
     /// Everything: authentication is off, or the user has the role `root`.
     All,
-    /// What the roles of the user allow.
+    /// The permissions that the user's roles grant.
     Roles {
         user: &'a User,
         /// Its roles, as far as they exist.
@@ -149,7 +149,7 @@ impl Auth {
         self.roles.keys()
     }
 
-    /// What a caller may do.
+    /// Returns the permissions of a caller.
     ///
     /// # Errors
     /// When nobody is named, or when the password was changed after the caller had shown it.
@@ -181,8 +181,8 @@ impl Auth {
         }))
     }
 
-    /// What a command about users, roles or authentication leads to. `None` when it changes
-    /// nothing.
+    /// Returns the state after a command about users, roles or authentication, or `None` if the
+    /// command changes nothing.
     ///
     /// # Errors
     /// etcd's error for a command that is not possible.

@@ -265,8 +265,8 @@ impl System<'_> {
         Ok(SystemResponse::Done)
     }
 
-    /// Recovers from a lost quorum: one survivor continues alone. What the lost majority
-    /// acknowledged is unknown, so the revision jumps beyond that. All earlier history is
+    /// Recovers from a lost quorum: one survivor continues alone. The last revision that the lost
+    /// majority acknowledged is unknown, so the revision jumps beyond that. All earlier history is
     /// compacted, so that clients which resume a watch are told to read everything again.
     fn recover(&mut self, command: &Recovery) -> Result<SystemResponse, Failure> {
         self.tick(command.at_ms)?;

@@ -16,7 +16,7 @@ pub const FEATURE_LEVEL: u32 = 2;
 #[must_use]
 pub fn command(body: Body) -> Command {
     let target = target(&body);
-    // What came with the second level. Versions of the first one stop when they find it in the log.
+    // These commands need feature level 2. A level 1 binary stops when it finds one in the log.
     let is_of_level_2 =
         target == Target::Auth || matches!(body, Body::LeaseCheckpoint(_) | Body::Alarm(_));
     Command {

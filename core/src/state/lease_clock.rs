@@ -62,8 +62,8 @@ struct Deadline {
     is_ending: bool,
     /// An earlier leader granted or renewed it last.
     is_inherited: bool,
-    /// What a checkpoint says, or will say when it is committed. The next leader starts the lease
-    /// with it.
+    /// The remaining time in the latest checkpoint, which may not be committed yet. The next leader
+    /// starts the lease with it.
     checkpoint: Option<Duration>,
 }
 
@@ -96,7 +96,7 @@ pub struct TimeLeft {
     pub seconds: i64,
 }
 
-/// What became of a lease that a client renews.
+/// The result of renewing a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
     /// It has its full time to live again.

@@ -68,7 +68,7 @@ pub fn txn(request: &TxnRequest) -> Result<(), Rejection> {
 }
 
 /// Counts the operations and compares of an encoded transaction, nested ones too, and refuses more
-/// than [`txn`] would. What cannot be read is left to the decoder.
+/// than [`txn`] would. Malformed bytes are left to the decoder.
 pub fn encoded_txn(encoded: &[u8]) -> Result<(), Rejection> {
     let mut total = 0;
     // The encoded transactions that are yet to be counted.

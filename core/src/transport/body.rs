@@ -14,7 +14,8 @@ pub struct Body(Kind);
 
 #[derive(Debug, Default)]
 enum Kind {
-    /// Nothing: an error, whose status is in the headers.
+    /// Nothing to send: the body was already sent, or the response is an error whose status is in
+    /// the headers.
     #[default]
     Empty,
     /// One message, then the trailers that end the response.

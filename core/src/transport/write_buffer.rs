@@ -227,8 +227,8 @@ mod tests {
         }
     }
 
-    /// What a stream of this width gets when a connection writes the frames in one poll and flushes
-    /// after each, and what the connection hears at its next flush.
+    /// Returns the writes that a stream of this width gets when a connection writes the frames in
+    /// one poll and flushes after each, and the result of the connection's next flush.
     fn sent(width: usize, frames: &[&[u8]]) -> (Vec<Vec<u8>>, Poll<io::Result<()>>) {
         let writes = Arc::default();
         let stream = Narrow {

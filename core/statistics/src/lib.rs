@@ -93,7 +93,7 @@ impl<T> Histogram<T> {
     }
 }
 
-/// What [`Histogram::percentile_stats`] answers.
+/// The result of [`Histogram::percentile_stats`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PercentileStats {
     /// Values counted.

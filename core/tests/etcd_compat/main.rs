@@ -198,7 +198,7 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-/// What is compared with etcd.
+/// The form of our server that is compared with etcd.
 #[derive(Clone, Copy)]
 enum Ours {
     Api,

@@ -1,7 +1,7 @@
 //! The Maintenance and Cluster services, while clients write.
 //!
-//! Hashes are not compared, because each store hashes its own format. What names versions, sizes or
-//! addresses is not compared either. Members are named by ids that neither store has.
+//! Hashes are not compared, because each store hashes its own format. Versions, sizes and
+//! addresses are not compared either. Members are named by ids that neither store has.
 
 use libtest_mimic::Failed;
 use proptest::prelude::*;

@@ -208,7 +208,7 @@ struct Waiting {
 #[derive(Default)]
 struct Queues {
     waiting: Vec<Waiting>,
-    /// What campaigns have returned.
+    /// The leader keys that campaigns have returned.
     led: Vec<LeaderKey>,
     observers: BTreeMap<&'static str, [Observer; 2]>,
 }

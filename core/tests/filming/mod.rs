@@ -13,7 +13,7 @@ use quorate::runtime::tokio::TokioRuntime as Real;
 use quorate::runtime::{Access, Disk, Found, Instant, Runtime, WallTime};
 
 thread_local! {
-    /// What the clock shows on this thread, if it is wrong.
+    /// A wrong time that overrides the wall clock on this thread.
     pub(crate) static CLOCK: Cell<Option<WallTime>> = const { Cell::new(None) };
 }
 

@@ -1,4 +1,5 @@
-//! What one caller may take of a member: a stranger very little, and another member its share.
+//! Limits on a member's resources per caller: a stranger gets very little, another member its
+//! share.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};

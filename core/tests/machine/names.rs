@@ -14,7 +14,7 @@ const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 struct Network {
     directory: TempDir,
     clients: [u16; 3],
-    /// Of all nodes: they have different addresses.
+    /// The peer port. All nodes use the same one, because their addresses differ.
     peer: u16,
 }
 
@@ -58,7 +58,7 @@ impl Network {
         Node::spawn(command, &self.path(name).with_extension("log"))
     }
 
-    /// What a command about the first node answers; null if it fails.
+    /// Runs a command against the first node and returns its JSON output, or null if it fails.
     fn ask(&self, command: &str) -> Value {
         let mut asked = quorate();
         asked.args([command, "-o", "json", "--data-dir"]);

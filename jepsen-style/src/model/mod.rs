@@ -22,7 +22,7 @@
 //!
 //! impl Model for Light {
 //!     type State = bool;
-//!     type Call = Option<bool>; // What a look saw. A switch sees nothing.
+//!     type Call = Option<bool>; // The state that a look saw. A switch sees nothing.
 //!     fn init(&self) -> bool { false }
 //!     fn call(&self, operation: &Operation) -> Result<Option<Self::Call>, String> {
 //!         match operation.function.as_str() {

@@ -1,4 +1,4 @@
-//! Who led and which faults were active at the moment of a failure, in sentences.
+//! Describes the leader and the active faults at the moment of a failure, in sentences.
 
 use crate::document::{Clock, Fault, Role, RunDocument};
 

@@ -15,7 +15,7 @@ pub(super) struct Evidence<'a> {
     pub(super) allowed: String,
     pub(super) answered: &'a str,
     pub(super) node: Option<&'a str>,
-    /// Who led at the moment of the failure, and which faults were active.
+    /// The leader and the active faults at the moment of the failure.
     pub(super) circumstances: String,
     /// The heading of the column of times.
     pub(super) unit: &'static str,
@@ -24,7 +24,8 @@ pub(super) struct Evidence<'a> {
     pub(super) rows: Vec<Row>,
     /// Whether the rows have operations that prove the failure.
     pub(super) has_proof: bool,
-    /// The moment at which the right value was acknowledged, in per cent of the axis.
+    /// The time at which the right value was acknowledged, or else the time at which an invariant
+    /// broke, in per cent of the axis.
     pub(super) moment: Option<f64>,
     pub(super) lines: &'a [String],
 }

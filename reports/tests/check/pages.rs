@@ -1,4 +1,4 @@
-//! What people see of a history: the text of a failure, and the page.
+//! Tests of how a history is shown: the text of a failure, and the page.
 
 #![allow(
     clippy::unwrap_used,

@@ -63,7 +63,7 @@ pub(super) enum NodeState<R: Runtime> {
     Up(Weak<NodeHandle<R>>),
 }
 
-/// What the nodes of a run have in common, and the failure domain of one of them.
+/// The settings that all nodes of a run share, and the failure domain of one node.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) timing: Timing,

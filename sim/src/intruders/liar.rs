@@ -42,7 +42,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// How long a liar goes on trying to join.
 const JOINS_WITHIN: Duration = Duration::from_secs(20);
 
-/// What the other nodes should let a liar do.
+/// A liar's standing in the cluster, which decides the calls that other nodes should allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// Its certificate is no member's.

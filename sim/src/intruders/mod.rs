@@ -1,6 +1,6 @@
 //! Machines at the nodes' ports that mean harm, or are broken.
 //!
-//! They have a machine of their own in the network. What they do is drawn from a seed, and ends
+//! Intruders have their own machine in the network. Their actions are drawn from a seed, and end
 //! with the fault or with a heal. An intruder also checks its own answers: it panics if a node
 //! carries out what it should have refused, and the run reports that panic.
 //!

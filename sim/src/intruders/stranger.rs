@@ -42,7 +42,7 @@ pub(crate) struct Ports {
     pub(crate) view: Arc<MemberView>,
 }
 
-/// What a stranger does with a connection.
+/// A way in which a stranger misuses a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trick {
     /// Opens many connections and says nothing.

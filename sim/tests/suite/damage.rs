@@ -67,8 +67,8 @@ fn older_image_of<E: Engine>(cluster: &mut Cluster<'_, E>, behind: u16) -> (u16,
 }
 
 /// The leader of three nodes, its followers, and an image of the first follower's disk. The image
-/// has every entry, and what the leader remembers of the node is on the leader's disk. What it
-/// learns in the next second is not.
+/// has every entry, and the leader's record of the node is on the leader's disk. Anything that the
+/// leader learns in the next second is not.
 fn newest_image<E: Engine>(cluster: &mut Cluster<'_, E>) -> (u16, [u16; 2], Image) {
     let leader = cluster.leader().expect("a cluster that was formed has one");
     let followers = [1, 2].map(|behind| 1 + (leader - 1 + behind) % 3);

@@ -98,7 +98,7 @@ fn show_what_follows(summary: &Summary) {
     }
 }
 
-/// What to do about a file that cannot be used.
+/// Advice for the operator about a file that cannot be used.
 fn advice(error: &ImportError) -> &'static str {
     match error {
         ImportError::File(FileError::Io(_)) => {

@@ -17,16 +17,16 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The flag and the length before each message.
 const HEAD: usize = 5;
 
-/// The text of a message, as far as it is not written yet.
+/// Converts a message to JSON piece by piece.
 pub(super) struct JsonText {
     message: Bytes,
     /// Where the next field begins.
     at: usize,
     /// The message and those in it whose end is not written, the outermost first.
     open: Vec<Open>,
-    /// What stands before the first piece.
+    /// The text before the first piece.
     before: &'static str,
-    /// What stands behind the last piece.
+    /// The text after the last piece.
     behind: &'static str,
 }
 

@@ -21,7 +21,7 @@ const LONGEST_PREFIX: usize = 20_000;
 const ATTEMPTS: usize = 400;
 /// The time for that search. The verdict does not depend on it.
 const TIME: Duration = Duration::from_secs(1);
-/// The memory for that search. What is hard to judge does not become a cause.
+/// The memory limit of that search. A candidate that needs more is not reported as a cause.
 const MEMORY: u64 = 64 << 20;
 
 /// Makes outcomes of `history` unknown, in smaller and smaller chunks, as long as `keeps` accepts

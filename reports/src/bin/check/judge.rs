@@ -38,7 +38,7 @@ pub(crate) struct Verdicts {
     pub(crate) report: Report,
     /// The number of operations.
     pub(crate) operations: usize,
-    /// What people are shown: of a failure, or of any history for a page.
+    /// The report to show. It exists for a failure, or for any history if a page is requested.
     pub(crate) document: Option<Box<RunDocument>>,
 }
 

@@ -161,7 +161,7 @@ impl<E: Engine> SimulatedWorld<E> {
         &self.trace
     }
 
-    /// What nodes logged. Only a world that keeps its whole trace keeps their lines.
+    /// The log lines of the nodes. Only a world that keeps its whole trace keeps them.
     #[must_use]
     pub fn log(&self) -> &NodeLog {
         &self.log

@@ -1,5 +1,5 @@
-//! What the writer and the watchers of a watch load share: when each put began, and how many events
-//! have arrived.
+//! State shared by the writer and the watchers of a watch load: when each put began, and how many
+//! events have arrived.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
