@@ -33,7 +33,7 @@ const WRITTEN_TOGETHER: usize = 1_000;
 
 /// The longest backoff before something that failed is tried again. The state machine refuses
 /// revocations for as long as an operator needs to end the alarm `CORRUPT`.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The leases as the leader sees them.
 pub(super) struct LeaseKeeper<R: Runtime> {
@@ -300,11 +300,11 @@ impl<R: Runtime> LeaseKeeper<R> {
 
     /// Looks after the leases for as long as the node runs.
     pub(super) async fn run(&self) {
-        let shortest_pause = self.replica.timing().heartbeat() * 4;
-        let mut pause = shortest_pause;
+        let shortest_backoff = self.replica.timing().heartbeat() * 4;
+        let mut backoff = shortest_backoff;
         loop {
             let Some(mut feed) = self.replica.feed() else {
-                R::sleep(shortest_pause).await;
+                R::sleep(shortest_backoff).await;
                 continue;
             };
             // Ends with the instance of Raft.
@@ -312,10 +312,10 @@ impl<R: Runtime> LeaseKeeper<R> {
                 let next = self.look().await;
                 if next.is_err() {
                     // Not woken by changes: a command that the state machine refuses is one.
-                    R::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    R::sleep(backoff).await;
+                    backoff = (backoff * 2).min(LONGEST_BACKOFF);
                 } else {
-                    pause = shortest_pause;
+                    backoff = shortest_backoff;
                 }
                 let due = async {
                     match next {

@@ -53,7 +53,7 @@ pub(super) struct RoleController<R: Runtime> {
     clocks: Arc<MemberClocks<R>>,
     policy: Policy,
     /// Observations of this leader since it leads.
-    watch: Option<Watch>,
+    watch: Option<LeaderObservations>,
     /// The last step, if it failed. It is tried four times a second.
     failed: Option<FailedStep>,
 }
@@ -66,7 +66,7 @@ struct FailedStep {
 }
 
 /// Observations of a leader.
-struct Watch {
+struct LeaderObservations {
     /// The term in which this node leads. The observations are dropped when the term changes.
     term: u64,
     /// How often the cluster's tables had changed when the members were read; none before.
@@ -81,7 +81,7 @@ struct Watch {
     asked: BTreeMap<NodeId, Asked>,
 }
 
-impl Watch {
+impl LeaderObservations {
     fn new(term: u64) -> Self {
         Self {
             term,
@@ -326,17 +326,18 @@ impl<R: Runtime> RoleController<R> {
     async fn read_members(&mut self, term: u64) -> Result<Arc<[store::Member]>, StateError> {
         // Looked at first: what changes meanwhile is read again.
         let changes = self.replica.cluster_changes();
-        let is_read =
-            |watch: &&Watch| watch.term == term && changes.is_some() && watch.read_at == changes;
+        let is_read = |watch: &&LeaderObservations| {
+            watch.term == term && changes.is_some() && watch.read_at == changes
+        };
         if let Some(watch) = self.watch.as_ref().filter(is_read) {
             return Ok(Arc::clone(&watch.members));
         }
         let members: Arc<[_]> = self.replica.members().await?.into();
         let watch = self.watch.take().filter(|watch| watch.term == term);
-        self.watch = Some(Watch {
+        self.watch = Some(LeaderObservations {
             read_at: changes,
             members: Arc::clone(&members),
-            ..watch.unwrap_or_else(|| Watch::new(term))
+            ..watch.unwrap_or_else(|| LeaderObservations::new(term))
         });
         Ok(members)
     }

@@ -44,12 +44,12 @@ impl Waiting {
 
 /// The place of a waiting receiver in the queue. It is given up when the receiver stops waiting.
 /// Otherwise the waker would keep the memory of an ended task until the next change.
-struct Place<'s, T> {
+struct WakerSlot<'s, T> {
     shared: &'s Shared<T>,
     number: Option<u64>,
 }
 
-impl<T> Drop for Place<'_, T> {
+impl<T> Drop for WakerSlot<'_, T> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             let waker = self.shared.waiting().wakers.remove(&number);
@@ -182,7 +182,7 @@ impl<T> Receiver<T> {
     /// # Errors
     /// [`Closed`] when there is no sender and nothing new.
     pub async fn changed(&mut self) -> Result<(), Closed> {
-        let mut place = Place {
+        let mut place = WakerSlot {
             shared: &self.shared,
             number: None,
         };

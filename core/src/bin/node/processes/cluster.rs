@@ -1,6 +1,6 @@
 //! A cluster of child processes on loopback.
 
-use super::node::{Node, Place};
+use super::node::{Node, NodeLocation};
 use super::{Program, ports};
 use crate::client::{Channel, Endpoint};
 use crate::exit::{Exit, Failure};
@@ -20,7 +20,7 @@ const READY_KEY: &[u8] = b"/ready";
 /// Nodes by position. A position without a process is a node that was killed or stopped.
 pub(crate) struct Cluster {
     program: Program,
-    places: Vec<Place>,
+    places: Vec<NodeLocation>,
     nodes: Vec<Option<Node>>,
 }
 
@@ -33,7 +33,7 @@ impl Cluster {
         size: usize,
     ) -> Result<Self, Failure> {
         let ports = ports::free(2 * size)?;
-        let place = |index: usize| Place {
+        let place = |index: usize| NodeLocation {
             name: format!("{}-{}", program.name(), index + 1),
             client_port: ports[2 * index],
             peer_port: ports[2 * index + 1],
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.places.iter().map(Place::endpoint).collect()
+        self.places.iter().map(NodeLocation::endpoint).collect()
     }
 
     /// The process ids of all running nodes.

@@ -16,7 +16,7 @@ const LAST_LINES: usize = 8;
 
 /// The ports and the directory of a node. They stay the same over restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct NodeLocation {
     pub(super) name: String,
     pub(super) client_port: u16,
     pub(super) peer_port: u16,
@@ -30,7 +30,7 @@ pub(super) struct Node {
     log: PathBuf,
 }
 
-impl Place {
+impl NodeLocation {
     pub(super) fn endpoint(&self) -> Endpoint {
         Endpoint::local(self.client_port)
     }
@@ -38,7 +38,7 @@ impl Place {
 
 impl Node {
     /// Starts `command` with its output appended to a file beside the node's directory.
-    pub(super) fn spawn(place: &Place, mut command: Command) -> Result<Self, Failure> {
+    pub(super) fn spawn(place: &NodeLocation, mut command: Command) -> Result<Self, Failure> {
         let log = place.directory.with_extension("log");
         let what = format!("starting {}", place.name);
         let open = || fs::OpenOptions::new().create(true).append(true).open(&log);

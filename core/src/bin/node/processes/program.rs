@@ -1,6 +1,6 @@
 //! The program that the nodes of a cluster run.
 
-use super::node::Place;
+use super::node::NodeLocation;
 use crate::exit::{Context, Exit, Failure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -45,7 +45,11 @@ impl Program {
     }
 
     /// The command that starts the node at `places[index]`, for the first start and for restarts.
-    pub(super) fn command(&self, places: &[Place], index: usize) -> Result<Command, Failure> {
+    pub(super) fn command(
+        &self,
+        places: &[NodeLocation],
+        index: usize,
+    ) -> Result<Command, Failure> {
         match self {
             Self::Etcd(path) => Ok(etcd(path, places, index)),
             Self::Quorate(path) => quorate(path, places, index),
@@ -53,7 +57,7 @@ impl Program {
     }
 }
 
-fn etcd(path: &Path, places: &[Place], index: usize) -> Command {
+fn etcd(path: &Path, places: &[NodeLocation], index: usize) -> Command {
     let place = &places[index];
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<String> = places
@@ -73,7 +77,7 @@ fn etcd(path: &Path, places: &[Place], index: usize) -> Command {
     command
 }
 
-fn quorate(path: &Path, places: &[Place], index: usize) -> Result<Command, Failure> {
+fn quorate(path: &Path, places: &[NodeLocation], index: usize) -> Result<Command, Failure> {
     let place = &places[index];
     let address = |port: u16| format!("127.0.0.1:{port}");
     let mut command = Command::new(path);
@@ -94,7 +98,7 @@ fn quorate(path: &Path, places: &[Place], index: usize) -> Result<Command, Failu
 }
 
 /// The join line that `quorate add-node` prints on a running node.
-fn join_line(path: &Path, member: &Place) -> Result<String, Failure> {
+fn join_line(path: &Path, member: &NodeLocation) -> Result<String, Failure> {
     let mut command = Command::new(path);
     let output = command
         .args(["add-node", "-o", "json", "--data-dir"])
