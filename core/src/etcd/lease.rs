@@ -11,7 +11,6 @@ use tonic::Status;
 use super::backend::Backend;
 use super::convert::{fill, header, read_failed};
 use super::kv::{misfit, propose};
-use super::require_leader::Leader;
 use crate::etcd_error::EtcdError;
 use crate::ids::LeaseId;
 use crate::proto::etcdserverpb::{
@@ -77,32 +76,26 @@ pub(super) async fn revoke<B: Backend>(
 }
 
 /// Each request renews one lease. An unknown lease has a time to live of 0 in the answer.
+///
+/// Unlike a watch, the stream does not end when the node hears no leader. A node whose disk stands
+/// still hears none, and can still pass renewals on.
 pub(super) fn keep_alive<R: Runtime, B: Backend>(
     backend: Arc<B>,
     requests: Messages<R, LeaseKeepAliveRequest>,
-    leader: Leader,
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
-    stream::try_unfold(
-        (backend, requests),
-        move |(backend, mut requests)| async move {
-            let request = tokio::select! {
-                biased;
-                request = requests.next() => request?,
-                () = leader.missed(backend.as_ref()) => return Err(EtcdError::NoLeader.into()),
-            };
-            let Some(request) = request else {
-                return Ok(None);
-            };
-            let head = header(backend.as_ref(), backend.revision());
-            let ttl = backend.renew_lease(LeaseId(request.id)).await?;
-            let response = LeaseKeepAliveResponse {
-                header: head,
-                id: request.id,
-                ttl: ttl.unwrap_or_default(),
-            };
-            Ok(Some((response, (backend, requests))))
-        },
-    )
+    stream::try_unfold((backend, requests), async |(backend, mut requests)| {
+        let Some(request) = requests.next().await? else {
+            return Ok(None);
+        };
+        let head = header(backend.as_ref(), backend.revision());
+        let ttl = backend.renew_lease(LeaseId(request.id)).await?;
+        let response = LeaseKeepAliveResponse {
+            header: head,
+            id: request.id,
+            ttl: ttl.unwrap_or_default(),
+        };
+        Ok(Some((response, (backend, requests))))
+    })
 }
 
 /// As in etcd, an unknown lease has a time to live of -1.

@@ -263,7 +263,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             "/etcdserverpb.Lease/LeaseKeepAlive" => {
                 let backend = Arc::new(admitted!(User));
                 bidirectional::<R, _, _, _>(request, limits, holding, |requests| {
-                    lease::keep_alive(backend, requests, leader)
+                    lease::keep_alive(backend, requests)
                 })
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => unary!(User, lease::time_to_live),

@@ -15,8 +15,9 @@ use tokio_stream::StreamExt as _;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
+use super::unseen_leader::UnseenLeader;
 use crate::etcd_error::EtcdError;
-use crate::ids::LeaseId;
+use crate::ids::{LeaseId, NodeId};
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use crate::proto::store::{LeaseCheckpoint, LeaseRevoke, LeaseTimeLeft, command::Body};
@@ -42,6 +43,7 @@ pub(super) struct LeaseKeeper<R: Runtime> {
     /// Held by whoever writes checkpoints, and shared by renewals that take one back. So the log
     /// has them in the order in which the clock has seen them.
     checkpoints: RwLock<()>,
+    unseen_leader: UnseenLeader,
 }
 
 /// A call to the leader. The node that the client has called has checked the client's rights.
@@ -84,6 +86,7 @@ impl<R: Runtime> LeaseKeeper<R> {
             replica,
             leading: Mutex::new(None),
             checkpoints: RwLock::new(()),
+            unseen_leader: UnseenLeader::default(),
         }
     }
 
@@ -150,10 +153,21 @@ impl<R: Runtime> LeaseKeeper<R> {
     /// # Errors
     /// When there is no leader with a quorum.
     pub(super) async fn renew(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
-        if !self.replica.leads() {
-            return self.renew_at_leader(id).await;
-        }
-        let renewing = self.renew_here(id);
+        let as_usual = async {
+            if self.replica.leads() {
+                self.renew_here(id).await
+            } else {
+                self.renew_at(self.leader().await?, id).await
+            }
+        };
+        let renewing = async {
+            let leader = tokio::select! {
+                biased;
+                leader = self.unseen_leader.found(&self.replica) => leader,
+                renewed = as_usual => return renewed,
+            };
+            self.renew_at(leader, id).await
+        };
         let renewed = timeout::<R, _>(self.replica.timing().request_timeout(), renewing).await;
         renewed.map_err(|_elapsed| EtcdError::Timeout)?
     }
@@ -253,17 +267,16 @@ impl<R: Runtime> LeaseKeeper<R> {
             .map_err(|_| EtcdError::LeaderChanged)
     }
 
-    async fn leader(&self) -> Result<LeaseClient<crate::transport::Channel<R>>, EtcdError> {
+    async fn leader(&self) -> Result<NodeId, EtcdError> {
         if self.replica.leader().is_none() {
             // This waits for a leader, as every read does.
             self.confirm().await?;
         }
-        let leader = self.replica.leader().ok_or(EtcdError::NoLeader)?;
-        Ok(LeaseClient::new(self.replica.peers().channel(leader)))
+        self.replica.leader().ok_or(EtcdError::NoLeader)
     }
 
-    async fn renew_at_leader(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
-        let mut leader = self.leader().await?;
+    async fn renew_at(&self, leader: NodeId, id: LeaseId) -> Result<Option<i64>, EtcdError> {
+        let mut leader = LeaseClient::new(self.replica.peers().channel(leader));
         let renewing = async {
             let request = LeaseKeepAliveRequest { id: id.0 };
             let mut answers = leader
@@ -272,16 +285,14 @@ impl<R: Runtime> LeaseKeeper<R> {
                 .into_inner();
             answers.next().await.transpose()
         };
-        let answer = timeout::<R, _>(self.replica.timing().request_timeout(), renewing).await;
-        let answer = answer.map_err(|_elapsed| EtcdError::Timeout)?;
         // A renewal may be repeated, so every failure may be called temporary.
-        let answer = answer.map_err(|_status| EtcdError::LeaderChanged)?;
+        let answer = renewing.await.map_err(|_status| EtcdError::LeaderChanged)?;
         let ttl = answer.ok_or(EtcdError::LeaderChanged)?.ttl;
         Ok((ttl > 0).then_some(ttl))
     }
 
     async fn time_left_at_leader(&self, id: LeaseId) -> Result<Option<TimeLeft>, EtcdError> {
-        let mut leader = self.leader().await?;
+        let mut leader = LeaseClient::new(self.replica.peers().channel(self.leader().await?));
         let request = LeaseTimeToLiveRequest {
             id: id.0,
             keys: false,

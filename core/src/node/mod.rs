@@ -13,6 +13,7 @@
 //! | `signing_key.rs` | the key of the cluster's CA, on voters |
 //! | `leader_call.rs` | runs a decision here or at the leader |
 //! | `leader_search.rs` | finds leader and members after addresses have changed |
+//! | `unseen_leader.rs` | finds the leader while this node's disk stands still |
 //! | `leader_watch.rs` | notices that the cluster went on without this node |
 //! | `status_board.rs` | the status of the cluster, and this node's own report |
 //! | `access.rs` | authorization: which node may call which service |
@@ -90,6 +91,7 @@ mod space_guard;
 mod status_board;
 mod surviving_log;
 mod survivor;
+mod unseen_leader;
 mod user_tokens;
 
 use std::io;

@@ -33,6 +33,10 @@ const STANDSTILL: Duration = Duration::from_secs(2);
 /// How long a new leader waits with its first checkpoints. Then the interval doubles.
 const FIRST_CHECKPOINT_ROUND: Duration = Duration::from_secs(4);
 
+/// The most inherited leases with an early checkpoint: those that expire first. The renewal of each
+/// waits for a write, and one client may renew thousands of leases, one after the other.
+const MOST_EARLY_CHECKPOINTS: usize = 100;
+
 /// The longest interval between checkpoints. Those of one round are one command.
 const CHECKPOINT_ROUND: Duration = Duration::from_secs(30);
 
@@ -72,11 +76,11 @@ impl Deadline {
         seconds(self.ttl_seconds)
     }
 
-    /// Whether the next leader would give the lease much more time than it has. This leader has
-    /// counted for `tenure`.
-    fn needs_checkpoint(&self, now: Instant, tenure: Duration) -> bool {
+    /// Whether the next leader would give the lease much more time than it has. For an early
+    /// checkpoint, `tenure` says how long this leader has counted.
+    fn needs_checkpoint(&self, now: Instant, tenure: Option<Duration>) -> bool {
         let known = self.checkpoint.unwrap_or_else(|| self.ttl());
-        let step = if self.is_inherited {
+        let step = if let Some(tenure) = tenure {
             tenure / 3
         } else if known >= CHECKPOINT_LEAST {
             known / 2
@@ -201,8 +205,13 @@ impl LeaseClock {
             return Vec::new();
         }
         let tenure = now.since(self.started);
+        let ids = self.by_deadline.iter().map(|(_, id)| *id);
+        let inherited = ids.filter(|id| self.leases[id].is_inherited);
+        let early: BTreeSet<_> = inherited.take(MOST_EARLY_CHECKPOINTS).collect();
         let due = self.leases.iter_mut();
-        let due = due.filter(|(_, lease)| lease.needs_checkpoint(now, tenure));
+        let due = due.filter(|(id, lease)| {
+            lease.needs_checkpoint(now, early.contains(id).then_some(tenure))
+        });
         let written: Vec<_> = due
             .take(most)
             .map(|(id, lease)| {
@@ -442,5 +451,15 @@ mod tests {
         // A checkpoint that was on its way when this clock was started.
         clock.apply(LeaseChange::Shortened(LeaseId(2)), at(31));
         assert_eq!(clock.renew(LeaseId(2), at(31)), renewed(1000, true));
+    }
+
+    #[test]
+    fn a_new_leader_writes_early_checkpoints_for_a_few_leases_that_nobody_has_renewed() {
+        let mut clock = LeaseClock::start((1..=5_000).map(|id| lease(id, 30)), START);
+        clock.renew(LeaseId(1), START);
+        assert_eq!(clock.checkpoint(at(3), 1_000), []);
+        let written = clock.checkpoint(at(4), 1_000);
+        assert!(written.iter().map(|lease| lease.id).eq(2..=101));
+        assert!(written.iter().all(|lease| lease.seconds == 27));
     }
 }

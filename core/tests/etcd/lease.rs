@@ -92,16 +92,3 @@ async fn a_renewal_answers_with_the_time_to_live_and_zero_for_an_unknown_lease()
         .collect();
     assert_eq!(ttls, [(1, 30), (2, 0)]);
 }
-
-#[tokio::test]
-async fn renewals_that_require_a_leader_end_without_one() {
-    let served = Served::start().await;
-    let mut request = tonic::Request::new(tokio_stream::pending::<LeaseKeepAliveRequest>());
-    request
-        .metadata_mut()
-        .insert("hasleader", "true".parse().unwrap());
-    let answers = leases(&served).lease_keep_alive(request).await.unwrap();
-    served.node.leader_lost.notify_one();
-    let end = answers.into_inner().message().await.unwrap_err();
-    assert_eq!(end.message(), "etcdserver: no leader");
-}
