@@ -16,11 +16,13 @@ use quorate::proto::join::RoleWanted;
 use quorate::proto::store::command::Body;
 use quorate::raft::journal::{Journal, Piggyback, Step};
 use quorate::raft::types;
+use quorate::runtime::Runtime as _;
 use quorate::runtime::WallTime;
 use quorate::runtime::std_disk::StdDisk;
 use quorate::runtime::tokio::TokioRuntime as Real;
 use quorate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use quorate::storage::sqlite::{Databases, OpenMode};
+use quorate::tls::validity::NODE_LIFE;
 
 use crate::filming::{self, Film, Filmed, World, copy};
 use crate::nodes::{self, until};
@@ -399,4 +401,17 @@ async fn a_survivor_without_its_key_goes_on_as_a_new_member() {
     start(&directory).await.unwrap();
     let after = examine(&directory).unwrap().survivor().record.identity.node;
     assert_ne!(before, after);
+}
+
+/// Members would refuse the survivor, and their silence must not count as their death.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_with_an_expired_certificate_cannot_prove_who_it_is() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = survivor(parent.path()).await;
+    for (later, can_return) in [(NODE_LIFE / 2, true), (NODE_LIFE * 2, false)] {
+        filming::CLOCK.set(Some(Real::wall() + later));
+        let patient = Patient::<World>::examine(Directory::new(Filmed, directory.clone()), None);
+        filming::CLOCK.set(None);
+        assert_eq!(patient.unwrap().survivor().can_return, can_return);
+    }
 }

@@ -112,7 +112,7 @@ pub enum RecoverError {
     },
     /// The node cannot prove its identity, and its cluster may work without it.
     #[error(
-        "this node has lost its key, its certificate or its log, so it cannot return to its cluster, and {answering} other voters answer. \
+        "this node has lost its key, its certificate or its log, or the certificate has expired, so it cannot return to its cluster, and {answering} other voters answer. \
          If `quorate status` there shows a leader, move this directory aside and join this machine anew. If it shows none, stop \
          them, and run `quorate recover` on every survivor, this one included: it finds the newest copy"
     )]
@@ -187,6 +187,11 @@ pub struct Patient<R: Runtime> {
     _lock: <R::Disk as crate::runtime::Disk>::Lock,
 }
 
+/// Members refuse an expired certificate, so a live cluster would seem dead to its owner.
+fn is_unexpired<R: Runtime>(credentials: &Credentials) -> bool {
+    R::wall() <= credentials.validity().not_after
+}
+
 impl<R: Runtime> Patient<R> {
     /// Examines a stopped node and changes none of its data. Opening its databases may run a
     /// checkpoint of their write-ahead logs. `name` is the node's, in case that is lost.
@@ -246,11 +251,12 @@ impl<R: Runtime> Patient<R> {
         let view = view.ok_or_else(|| RecoverError::State("it names no cluster".to_owned()))?;
         let authority = find_authority(&parts, &view);
         let found = credentials::<R>(&record, &parts, authority.as_ref(), &view)?;
+        let found = found.map(|(credentials, _)| credentials);
         let IdentityParts { key, .. } = parts;
         let survivor = Survivor {
             voters,
             record,
-            can_return: found.is_some() && log.is_whole(),
+            can_return: found.as_ref().is_some_and(is_unexpired::<R>) && log.is_whole(),
             extent,
             revision: state.revision().0,
             holds_signer: authority.is_some(),
@@ -261,7 +267,7 @@ impl<R: Runtime> Patient<R> {
             directory,
             place,
             key,
-            credentials: found.map(|(credentials, _)| credentials),
+            credentials: found,
             authority,
             view,
             survivor,
@@ -282,7 +288,7 @@ impl<R: Runtime> Patient<R> {
     /// # Errors
     /// When this node's certificate cannot be used.
     pub async fn ask_others(&mut self) -> Result<Vec<Heard>, RecoverError> {
-        let Some(credentials) = self.credentials.clone() else {
+        let Some(credentials) = self.credentials.clone().filter(is_unexpired::<R>) else {
             return Ok(self.ask_as_stranger().await);
         };
         let view = SharedView::new(self.view.clone());

@@ -94,7 +94,8 @@ impl Validity {
                 "expired at {expires}: no other node accepts it. Check this machine's clock \
                  first. If `quorate status` on another node shows a leader, remove this node \
                  there, move its data directory aside and join anew. If no node has a leader, \
-                 keep every directory and see `quorate recover --help`"
+                 keep every directory and restart the voters, which renew their own certificates. \
+                 If most of them are lost, see `quorate recover --help`"
             )
         } else if now < self.not_before {
             format!("not good before {}: a clock is wrong", self.not_before)
