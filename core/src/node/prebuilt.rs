@@ -2,7 +2,8 @@
 //!
 //! Nothing here decides anything. It stands in the library so that the compiler makes the machine
 //! code of a whole node once, here, and shares it with the binary and with every test that runs
-//! one: each of them took minutes before.
+//! one: each of them took minutes before. An optimised build of the simulators runs no such node.
+//! There `inline` leaves the machine code to whoever calls these functions.
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub type RealNode = Node<TokioRuntime>;
 ///
 /// # Errors
 /// As there.
+#[cfg_attr(all(feature = "buggify", not(debug_assertions)), inline)]
 pub fn start(
     config: NodeConfig,
     beginning: Beginning,
@@ -34,6 +36,7 @@ pub fn start(
 ///
 /// # Errors
 /// As there.
+#[cfg_attr(all(feature = "buggify", not(debug_assertions)), inline)]
 pub fn join(
     config: &NodeConfig,
     line: JoinLine,
@@ -47,6 +50,7 @@ pub fn join(
 }
 
 /// See [`Node::stop`].
+#[cfg_attr(all(feature = "buggify", not(debug_assertions)), inline)]
 pub fn stop(node: RealNode) -> BoxFuture<'static, ()> {
     Box::pin(node.stop())
 }

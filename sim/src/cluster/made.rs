@@ -1,7 +1,10 @@
 //! The code of a whole node over both engines, compiled as part of this library.
 //!
 //! A build without much optimisation uses the generic code that a library has instantiated. So
-//! tests and scenarios need not compile a node again, which takes minutes for each.
+//! tests and scenarios need not compile a node again, which takes minutes for each. An optimised
+//! build shares nothing and would compile the node twice, so it leaves this file out.
+
+#![cfg(debug_assertions)]
 
 use super::Cluster;
 use crate::engine::{Madsim, Turmoil};
