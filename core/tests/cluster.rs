@@ -769,7 +769,7 @@ async fn raft_is_started_again_after_a_panic() {
 async fn with_worker(directory: &Path) -> (RealNode, RealNode) {
     let config = config(directory.join("one"), "one");
     let voter = RealNode::start(config, Beginning::Usual).await.unwrap();
-    until("it leads", || voter.replica().leads()).await;
+    until("it leads", || voter.handle().own_status().is_some()).await;
     let worker = joined(&voter, directory, "worker", RoleWanted::Spare).await;
     (voter, worker)
 }

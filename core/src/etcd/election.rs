@@ -132,6 +132,7 @@ pub(super) fn observe<B: Backend>(
         // A slice would keep the whole request in memory.
         name: Bytes::copy_from_slice(&request.name),
         seen: None,
+        leader: None,
         subscription: feed.subscribe(),
         told: Revision(0),
     };
@@ -147,6 +148,8 @@ struct Observer<B> {
     subscription: Subscription,
     /// The revision at which the leader was read last.
     seen: Option<Revision>,
+    /// The key of the leader at that revision.
+    leader: Option<Bytes>,
     /// The revision of what was told last.
     told: Revision,
 }
@@ -156,6 +159,7 @@ impl<B: Backend> Observer<B> {
         loop {
             let (owner, seen) = self.after_next_change().await?;
             self.seen = Some(seen);
+            self.leader = owner.as_ref().map(|owner| owner.key.clone());
             if let Some(owner) = owner.filter(|owner| owner.mod_revision != self.told.0) {
                 self.told = Revision(owner.mod_revision);
                 return Ok(LeaderResponse {
@@ -170,7 +174,11 @@ impl<B: Backend> Observer<B> {
     /// that is new, or further behind than the feed or history reach, gets the present leader.
     async fn after_next_change(&mut self) -> Result<(Option<KeyValue>, Revision), Status> {
         let (backend, name) = (self.backend.as_ref(), &self.name);
-        let is_awaited = |event: &Event| is_changed(name, event);
+        let is_awaited = |event: &Event| match &self.leader {
+            // Candidates that come and go behind the leader change nothing.
+            Some(leader) => event.kv.as_ref().is_some_and(|kv| kv.key == *leader),
+            None => is_changed(name, event),
+        };
         if let Some(seen) = self.seen
             && let Some(at) = next_event(backend, &mut self.subscription, seen, is_awaited).await?
             && let Ok(then) = owner(backend, name, Some(at)).await

@@ -1,9 +1,13 @@
 //! Hashes of passwords, in the form that etcd stores.
 
-use bcrypt::Version;
+use bcrypt::{HashParts, Version};
 
 /// The cost of a hash: 2 to this power rounds, as in etcd. One takes about 50 ms of CPU.
 const COST: u32 = 10;
+
+/// The highest cost of a hash that is verified. Anybody may try to log in, and at bcrypt's own
+/// limit of 31 one attempt takes a day.
+const HIGHEST_COST: u32 = 16;
 
 /// The longest password in bytes. bcrypt ignores the rest.
 pub(super) const LONGEST: usize = 72;
@@ -20,7 +24,8 @@ pub(super) fn hash(password: &str, salt: [u8; 16]) -> Vec<u8> {
 /// Whether a hash is that of this password. An empty hash is that of none.
 pub(super) fn is_right(password: &str, hash: &[u8]) -> bool {
     let hash = std::str::from_utf8(hash).unwrap_or_default();
-    bcrypt::verify(password, hash).unwrap_or(false)
+    let cost = hash.parse().map(|parts: HashParts| parts.get_cost());
+    cost.is_ok_and(|cost| cost <= HIGHEST_COST) && bcrypt::verify(password, hash).unwrap_or(false)
 }
 
 #[cfg(test)]
@@ -37,6 +42,7 @@ mod tests {
             ("", &hashed),
             ("", b""),
             ("x", b"x"),
+            ("secret", &[b"$2a$31$", &hashed[7..]].concat()),
         ] {
             assert!(!is_right(password, hash));
         }

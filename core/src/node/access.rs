@@ -23,7 +23,7 @@ use crate::proto::store::Role;
 use crate::tls::PeerIdentity;
 use crate::tls::handshake::Peer;
 use crate::tls::peer::{Standing, judge, judge_api_client, may_lead};
-use crate::transport::{Body, Connection, Handler, MessageBudget, Request, Services};
+use crate::transport::{Body, Connection, Handler, MessageBudget, OWN_SERVICES, Request, Services};
 
 /// The calls of a candidate or leader. They change this node's log, its member view and its role.
 const LEADER_CALLS: [&str; 7] = [
@@ -55,16 +55,13 @@ const SPARE_CALLS: [&str; 7] = [
     REPORT,
 ];
 
-/// The paths of our own services begin with this. All others belong to the etcd API.
-const OURS: &str = "/quorate.";
-
 /// Checks by the member view whether a node may call `path`.
 ///
 /// # Errors
 /// The reason why it may not.
 fn authorize(view: &MemberView, peer: &PeerIdentity, path: &str) -> Result<(), Status> {
     let standing = judge(view, peer).map_err(denied)?;
-    if !path.starts_with(OURS) {
+    if !path.starts_with(OWN_SERVICES) {
         return judge_api_client(view, peer).map_err(denied);
     }
     let role = view.members.get(&peer.node).map(|row| row.role);
@@ -153,7 +150,7 @@ impl<E: Handler<Peer>> Handler<Peer> for AccessControl<E> {
             }
         };
         (self.accepted)(node);
-        if request.uri().path().starts_with(OURS) {
+        if request.uri().path().starts_with(OWN_SERVICES) {
             let budget = self.budget(node);
             self.members.call(connection, request, Some(budget)).await
         } else {

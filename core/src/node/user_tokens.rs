@@ -274,7 +274,7 @@ mod tests {
         let token = tokens.issue(ClusterId(1), &key(1), &ann());
         let pass = |time: Duration| {
             for seen in tokens.seen.lock().unwrap().values_mut() {
-                seen.until = seen.until - time;
+                seen.until -= time;
             }
         };
         for _ in 0..4 {

@@ -63,6 +63,9 @@ pub use secure::{Dial, Plain, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
 pub use uds_authority::PlainLocal;
 
+/// The paths of our own services begin with this. All others belong to the etcd API.
+pub const OWN_SERVICES: &str = "/quorate.";
+
 /// The largest message of a client: etcd's limit of 1.5 MiB for a request, and 512 KiB for the
 /// rest.
 pub const CLIENT_MESSAGE_BYTES: usize = 2 * 1024 * 1024;

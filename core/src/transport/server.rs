@@ -96,7 +96,7 @@ pub struct ServerOptions {
     pub max_concurrent_streams: u32,
     /// HTTP/2 requests in progress on all connections together. A request counts until its response
     /// is sent, and a further one is rejected. The limits for connections and streams would allow
-    /// millions.
+    /// millions. Calls of [our own services](super::OWN_SERVICES) are counted separately.
     pub max_requests: u32,
     /// Flow-control windows.
     pub windows: Windows,
@@ -155,6 +155,7 @@ pub async fn serve<R, S, H>(
     let server = Arc::new(Server {
         registry: ConnectionRegistry::new(&options),
         request_slots: Arc::new(Semaphore::new(options.max_requests as usize)),
+        own_request_slots: Arc::new(Semaphore::new(options.max_requests as usize)),
         secure,
         handler,
         options,
@@ -229,6 +230,9 @@ pub(super) struct Server<S, H> {
     pub(super) registry: ConnectionRegistry,
     /// One permit for each request in progress.
     pub(super) request_slots: Arc<Semaphore>,
+    /// The same for calls of our own services. Watches that spares forward must not keep votes and
+    /// proposals out.
+    pub(super) own_request_slots: Arc<Semaphore>,
 }
 
 impl<S, H> Server<S, H> {

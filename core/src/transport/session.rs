@@ -25,7 +25,8 @@ use super::protocol_sniff::{self, Protocol, Replayed};
 use super::server::Server;
 use super::write_buffer::{Gathered, Sending};
 use super::{
-    Body, Connection, Handler, Http1, Request, RequestBody, Secure, ServerOptions, deadline,
+    Body, Connection, Handler, Http1, OWN_SERVICES, Request, RequestBody, Secure, ServerOptions,
+    deadline,
 };
 use crate::etcd_error::EtcdError;
 use crate::runtime::{Runtime, Stream, timeout};
@@ -57,6 +58,7 @@ where
         options,
         registry,
         request_slots,
+        own_request_slots,
     } = server;
     let name = options.name;
     let Arrival {
@@ -94,6 +96,7 @@ where
         connection: Arc::clone(&connection),
         activity: Arc::default(),
         request_slots: Arc::clone(request_slots),
+        own_request_slots: Arc::clone(own_request_slots),
         streams: if is_stranger {
             options.strangers.max_concurrent_streams
         } else {
@@ -145,6 +148,7 @@ struct Session<'a, P, H> {
     connection: Arc<Connection<P>>,
     activity: Arc<IdleTracker>,
     request_slots: Arc<Semaphore>,
+    own_request_slots: Arc<Semaphore>,
     streams: u32,
     /// How long it may last. None for as long as it is used.
     life: Option<Duration>,
@@ -216,10 +220,13 @@ where
         let request: Request = request.map(RequestBody::from);
         let limit = deadline::from_headers(request.headers());
         let in_use = self.activity.begin();
+        let slots = if request.uri().path().starts_with(OWN_SERVICES) {
+            &self.own_request_slots
+        } else {
+            &self.request_slots
+        };
         let slot = match request.version() {
-            Version::HTTP_2 => Arc::clone(&self.request_slots)
-                .try_acquire_owned()
-                .map(Some),
+            Version::HTTP_2 => Arc::clone(slots).try_acquire_owned().map(Some),
             _ => Ok(None),
         };
         let handled = slot.is_ok().then(|| {

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 
 use quorate::etcd::{BarrierError, ProposeError};
 use quorate::etcd_error::EtcdError;
+use quorate::proto::peer::VoteRequest;
+use quorate::proto::peer::peer_client::PeerClient;
 use quorate::runtime::Runtime as _;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
@@ -125,6 +127,11 @@ async fn more_requests_than_are_served_at_a_time_are_refused() {
     let refused = kv(&served).range(get("key")).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
     assert_eq!(refused.message(), "etcdserver: too many requests");
+    // A call between members still reaches the handler, which does not know it here.
+    let vote = PeerClient::new(served.channel())
+        .vote(VoteRequest::default())
+        .await;
+    assert_eq!(vote.unwrap_err().code(), Code::Unimplemented);
     gate.add_permits(2);
     for answer in waiting {
         answer.await.unwrap().unwrap();
