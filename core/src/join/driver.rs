@@ -172,7 +172,7 @@ impl<R: Runtime> Driver<'_, R> {
             }
             input = match next {
                 Some(next) if R::now() < self.deadline => next,
-                // Only waiting for others is cut short: a write to disk or an answer is used.
+                // After the deadline, a finished disk write or an answer is still used.
                 Some(next @ (Input::Durable | Input::Answered { .. })) => next,
                 Some(Input::Broken { reason }) => Input::TimeIsUp {
                     trouble: Some(reason),

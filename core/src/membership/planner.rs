@@ -53,7 +53,7 @@ pub enum OwnTerm {
     /// No entry of it is applied yet, or not the newest change of Raft's membership. The member
     /// table may be old.
     Pending,
-    /// At least one entry is, and so is everything that earlier leaders committed.
+    /// An entry of the leader's term is applied, and so is the newest change of Raft's membership.
     Applied,
 }
 

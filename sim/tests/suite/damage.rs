@@ -254,7 +254,7 @@ fn refused_image_stays_refused_without_the_node_that_remembers<E: Engine>() {
 }
 
 /// Makes a cluster of two voters and a machine that joins as n3. Answers an image of that machine's
-/// disk from when it was a spare. It is a standby by then.
+/// disk from when it was a spare. In the end n3 is a standby.
 fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>) -> Image {
     let newcomer = HostId::new(3);
     assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
