@@ -281,29 +281,32 @@ impl<'a> Planner<'a> {
 
     /// Swaps a voter in a crowded failure domain for a standby in an emptier one.
     fn spread_voters(&mut self) -> Option<Step> {
-        let crowding = self.assessment.crowding(&self.voters);
+        let domains = self.assessment.by_domain(&self.voters);
+        let voters_beside =
+            |member: &AssessedMember| *domains.get(member.failure_domain.as_str()).unwrap_or(&0);
         let mut swaps = Vec::new();
         for out in self
             .assessment
             .with_role(Role::Voter)
             .filter(|member| member.id != self.assessment.leader)
         {
+            let remaining = voters_beside(out) - 1;
             for candidate in &self.candidates {
-                let mut voters = self.voters_without(out.id);
-                voters.insert(candidate.id);
-                let after = self.assessment.crowding(&voters);
-                if after < crowding {
+                // The swap lowers the crowding by twice this number.
+                let gain = remaining.saturating_sub(voters_beside(candidate));
+                if gain > 0 {
                     swaps.push((
-                        after,
+                        Reverse(gain),
                         candidate.flaps,
                         candidate.id,
                         Reverse(out.id),
-                        voters,
                     ));
                 }
             }
         }
-        let (_, _, candidate, _, voters) = swaps.into_iter().min()?;
+        let (_, _, candidate, Reverse(out)) = swaps.into_iter().min()?;
+        let mut voters = self.voters_without(out);
+        voters.insert(candidate);
         self.promote(
             self.assessment.member(candidate)?,
             voters,
