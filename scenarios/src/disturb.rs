@@ -11,6 +11,7 @@ use quorate_sim::cluster::Cluster;
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{Atlas, Fault, Schedule, domain_of};
 use quorate_sim::host::HostId;
+use quorate_sim::liveness::NotYet;
 use quorate_sim::world::World;
 
 /// Disturbs a cluster for the given time.
@@ -51,6 +52,10 @@ pub trait ClusterUnderTest {
 
     /// Ends every fault and starts what is down.
     fn heal(&mut self);
+
+    /// Waits until the machines that were told to join or to leave have done so. The cluster counts
+    /// as stuck if that takes longer than the scenario allows after a heal.
+    fn finish_changes(&mut self);
 }
 
 /// Lets the faults strike that the seed has drawn, and then ends them.
@@ -60,6 +65,16 @@ pub fn drawn_faults(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<H
     Vec::new()
 }
 
+/// Like [`drawn_faults`], and waits for the changes of members among them.
+///
+/// A heal does not end such a change. A leader that was told to leave transfers leadership only
+/// when a standby may take its vote, which can be much later.
+pub fn finished_faults(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<HostId> {
+    let lost = drawn_faults(cluster, time);
+    cluster.finish_changes();
+    lost
+}
+
 /// The cluster of a run, with its plan of faults.
 pub(crate) struct Disturbed<'run, 'world, E: Engine> {
     pub(crate) cluster: &'run mut Cluster<'world, E>,
@@ -67,6 +82,10 @@ pub(crate) struct Disturbed<'run, 'world, E: Engine> {
     pub(crate) nodes: &'run [HostId],
     pub(crate) atlas: &'run Atlas,
     pub(crate) marks: &'static [&'static str],
+    /// How long changes of members may take after the heal.
+    pub(crate) changes_within: Duration,
+    /// The change of members that took longer.
+    pub(crate) unfinished: Option<NotYet>,
 }
 
 impl<E: Engine> ClusterUnderTest for Disturbed<'_, '_, E> {
@@ -119,5 +138,9 @@ impl<E: Engine> ClusterUnderTest for Disturbed<'_, '_, E> {
 
     fn heal(&mut self) {
         self.cluster.heal();
+    }
+
+    fn finish_changes(&mut self) {
+        self.unfinished = self.cluster.finish_changes(self.changes_within).err();
     }
 }

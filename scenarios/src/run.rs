@@ -225,14 +225,17 @@ fn live<E: Engine>(
         nodes: &nodes,
         atlas: &atlas,
         marks: scenario.marks,
+        changes_within: scenario.calm_for + scenario.converges_within,
+        unfinished: None,
     };
     let lost = (scenario.disturb)(&mut disturbed, scenario.disturbed_for);
+    let unfinished = disturbed.unfinished;
     is_disturbed.store(false, Ordering::SeqCst);
     let calm_since = cluster.world().now() - asked;
     let bound = scenario.calm_for + scenario.converges_within + PATIENCE * 2;
     let history = cluster.until(bound, || answer.take());
     let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
-    let stuck = cluster.converge(scenario.converges_within).err();
+    let stuck = unfinished.or_else(|| cluster.converge(scenario.converges_within).err());
     let members: Vec<HostId> = cluster.status().iter().map(|node| node.host).collect();
     let watched = (scenario.watched && stuck.is_none())
         .then(|| last_write_is_seen(cluster.world(), &followers, &members, &archive));

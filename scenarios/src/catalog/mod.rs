@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_sim::faults::Kind;
 
-use crate::disturb::drawn_faults;
+use crate::disturb::{drawn_faults, finished_faults};
 use crate::judge::converges;
 use crate::leases::LEASES;
 use crate::locks::LOCKS;
@@ -307,6 +307,8 @@ pub const ALL: &[Scenario] = &[
         faults: Faults::Swarm,
         marks: &[],
         largest_drift: LEASE_DRIFT,
+        // A new leader starts every lease again, so no leader may leave in the calm.
+        disturb: finished_faults,
         converges_within: secs(90),
         ..LEASED
     },

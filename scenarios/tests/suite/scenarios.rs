@@ -30,6 +30,8 @@ fn seeds(name: &str) -> &'static [u64] {
         "rot" => &[4, 5, 6, 9],
         // Together they show every kind of fault.
         "leases" | "locks" => &[1, 2, 3, 4],
+        // With the last two the leader leaves twenty seconds after the heal, on turmoil.
+        "leases_swarm" => &[1, 2, 33_003_054, 33_003_298],
         // With 10105 no fault strikes by itself. With 201738 no client is answered for a long time,
         // and with 205457 the writes of a dozen revisions have unknown outcomes. The low seeds
         // bring snapshots, full disks and truncated logs.
