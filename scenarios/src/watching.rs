@@ -1,10 +1,10 @@
 //! Watchers of every node, during a whole run and until the last write.
 //!
 //! Each node has a client with two watchers on a stream, one of all keys and one of the first
-//! register. The client of each even-numbered node asks for progress again and again, as a kube-
-//! apiserver does. One more client wanders from node to node. When a stream ends, its client opens
-//! the next one from the revisions after the last events, as every client of etcd does. If that
-//! revision is compacted, it lists all keys and watches from there, as Kubernetes does.
+//! register. The client of each even-numbered node asks for progress again and again, as a
+//! kube-apiserver does. One more client wanders from node to node. When a stream ends, its client
+//! opens the next one from the revisions after the last events, as every client of etcd does. If
+//! that revision is compacted, it lists all keys and watches from there, as Kubernetes does.
 //!
 //! Three things are judged: that a client was sent every change once and in order, that a list has
 //! what these changes have made, and that no client of a member is silent. After the cluster has
