@@ -51,6 +51,12 @@ impl AssessedMember {
         matches!(self.contact, Contact::Lost(_))
     }
 
+    /// Whether it is lost, and has been silent for at least `span`.
+    #[must_use]
+    pub fn is_lost_for(&self, span: Duration) -> bool {
+        matches!(self.contact, Contact::Lost(silent) if silent >= span)
+    }
+
     /// Whether this voter should be replaced as soon as a standby can take its place.
     #[must_use]
     pub fn should_be_replaced(&self, policy: &Policy) -> bool {

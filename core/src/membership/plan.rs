@@ -121,10 +121,12 @@ pub enum Reason {
         /// Log entries behind.
         lag: Option<u64>,
     },
-    /// A voter is gone, and no node can take its place.
+    /// A voter should be replaced, and no node can take its place.
     NoReplacement {
         /// The voter.
         node: NodeId,
+        /// Whether it is lost. Otherwise it leaves, or is far behind.
+        is_lost: bool,
     },
     /// A role has fewer nodes than wanted, and no node can take it.
     TooFewNodes {
@@ -262,9 +264,14 @@ impl Reason {
                     name(*node)
                 ),
             },
-            Self::NoReplacement { node } => format!(
-                "voter {} is lost and no node can take its place",
-                name(*node)
+            Self::NoReplacement { node, is_lost } => format!(
+                "voter {} {} and no node can take its place",
+                name(*node),
+                if *is_lost {
+                    "is lost"
+                } else {
+                    "should give up its vote"
+                }
             ),
             Self::TooFewNodes { role, have, want } => {
                 format!("{have} of {want} {role}s: no node can take the role")

@@ -10,6 +10,8 @@
 //! 5. values 1 and 4 for standbys;
 //! 6. leaving members.
 //!
+//! The wanted number may rise when a leaving voter loses its vote, which each does only once.
+//!
 //! The tests run random clusters until nothing changes, and would find a circle.
 //!
 //! [`Planner::plan`] lists the rules in their order of precedence. Each rule returns a step, or
@@ -18,6 +20,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::assessment::{AssessedMember, Assessment, quorum};
 use super::health::{Contact, Health};
@@ -92,13 +95,39 @@ pub fn plan_assessed(assessment: &Assessment, raft: RaftFacts, policy: &Policy) 
     }
 }
 
+/// The number of members that may ever vote, lost ones included.
+///
+/// A voter that leaves must not wait for ever for a lost node to take its place. So while one
+/// leaves, standbys and spares that have been lost for long do not count. If the voter is lost
+/// itself, waiting keeps no quorum safer, and they do not count from the moment they are lost.
+fn possible_voters(assessment: &Assessment, policy: &Policy) -> usize {
+    let patience = assessment
+        .with_role(Role::Voter)
+        .filter(|voter| voter.duty == Duty::Leaving)
+        .map(|voter| {
+            if voter.is_lost() {
+                Duration::ZERO
+            } else {
+                policy.standby_loss
+            }
+        })
+        .min();
+    let is_given_up = |member: &AssessedMember| {
+        !member.role.votes() && patience.is_some_and(|patience| member.is_lost_for(patience))
+    };
+    assessment
+        .members()
+        .filter(|member| member.duty == Duty::Any && !is_given_up(member))
+        .count()
+}
+
 struct Planner<'a> {
     assessment: &'a Assessment,
     policy: &'a Policy,
     voters: BTreeSet<NodeId>,
     /// Failures that the present voters survive.
     survives: usize,
-    /// Voters wanted for this number of members, whatever their state.
+    /// Voters wanted for this number of [`possible_voters`].
     target: usize,
     /// The largest useful number of voters that the nodes allow now, up to `target`.
     reachable: usize,
@@ -114,11 +143,9 @@ impl<'a> Planner<'a> {
         voters: BTreeSet<NodeId>,
         survives: usize,
     ) -> Self {
-        let members = assessment
-            .members()
-            .filter(|member| member.duty == Duty::Any)
-            .count();
-        let target = policy.voters_wanted(members).max(1);
+        let target = policy
+            .voters_wanted(possible_voters(assessment, policy))
+            .max(1);
         let candidates: Vec<&AssessedMember> = assessment
             .with_role(Role::Standby)
             .filter(|member| member.may_vote())
@@ -223,7 +250,10 @@ impl<'a> Planner<'a> {
         let mut rest = self.voters_without(out.id);
         let Some(best) = self.best_candidate(&rest) else {
             self.note_why_no_standby_can_vote();
-            self.notes.push(Reason::NoReplacement { node: out.id });
+            self.notes.push(Reason::NoReplacement {
+                node: out.id,
+                is_lost: out.is_lost(),
+            });
             return None;
         };
         rest.insert(best.id);
@@ -521,7 +551,7 @@ impl<'a> Planner<'a> {
     }
 
     fn is_gone(&self, member: &AssessedMember) -> bool {
-        matches!(member.contact, Contact::Lost(silent) if silent >= self.policy.standby_loss)
+        member.is_lost_for(self.policy.standby_loss)
     }
 
     /// Orders voters by how little they help the cluster. Among available voters the leader helps

@@ -128,10 +128,18 @@ fn check_change(world: &World, change: &RoleChange) {
 
     let (now, then) = (survived(world, &old), survived(world, new));
     assert!(now >= 0 && then >= 0, "no quorum: {old:?} to {new:?}");
+    // A voter that leaves does not wait for a node that has been lost for long.
+    let one_leaves = old
+        .iter()
+        .any(|id| world.nodes[id].facts.duty == Duty::Leaving);
     let members = world
         .nodes
         .values()
         .filter(|node| node.facts.duty == Duty::Any)
+        .filter(|node| {
+            let heard = node.last_heard.unwrap_or(world.led_since);
+            !one_leaves || world.now.since(heard) < world.policy.standby_loss
+        })
         .count();
     let target = world.policy.voters_wanted(members).max(1);
     let everyone = counting(world, &old) == old.len();
@@ -342,6 +350,26 @@ proptest! {
             let living_standbys = world.with_role(Role::Standby).iter().filter(|id| living(id)).count();
             prop_assert!(dead_voters == 0 || living_standbys == 0, "a dead voter beside a living standby");
             prop_assert!(voters.len() % 2 == 1, "an even number of voters: {:?}", voters);
+        }
+    }
+
+    /// A dead member can be removed while there is a quorum, whoever else is dead.
+    #[test]
+    fn the_removal_of_a_dead_member_ends(
+        domains in vec(0..DOMAINS.len(), 2..10),
+        dead in vec(any::<prop::sample::Index>(), 1..4),
+    ) {
+        let mut world = begin(&domains);
+        let ids: Vec<NodeId> = world.nodes.keys().copied().collect();
+        for index in &dead {
+            world.nodes.get_mut(index.get(&ids)).unwrap().power = Power::Off;
+        }
+        pass(&mut world, Duration::from_secs(10));
+        let removed = dead[0].get(&ids);
+        world.nodes.get_mut(removed).unwrap().facts.duty = Duty::Leaving;
+        pass(&mut world, Duration::from_secs(40));
+        if world.leader.is_some() && survived(&world, &world.with_role(Role::Voter)) >= 0 {
+            prop_assert!(!world.nodes.contains_key(removed), "{:?}", world.plan());
         }
     }
 }

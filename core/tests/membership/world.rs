@@ -60,7 +60,7 @@ pub(crate) struct World {
     /// Whether a new leader first has to commit an entry of its term, as a real one does. Scripts
     /// leave that out.
     pub(crate) terms: bool,
-    led_since: Instant,
+    pub(crate) led_since: Instant,
 }
 
 impl Node {
