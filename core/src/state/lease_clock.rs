@@ -7,7 +7,7 @@
 //! it back in the log before the client is answered.
 //!
 //! A leader may not last as long as that while. So it also writes checkpoints for the leases that
-//! it has inherited, short ones too, until they are renewed: after four seconds, and then at
+//! it has inherited, short ones too, until they are renewed: after a second, and then at
 //! growing intervals. Clients that renew in time cause checkpoints only after a change of leaders.
 //!
 //! Time counts only while clients are able to renew. [`LeaseClock::serve`] says how a leader that
@@ -31,7 +31,7 @@ const ROUND: Duration = Duration::from_secs(1);
 const STANDSTILL: Duration = Duration::from_secs(2);
 
 /// How long a new leader waits with its first checkpoints. Then the interval doubles.
-const FIRST_CHECKPOINT_ROUND: Duration = Duration::from_secs(4);
+const FIRST_CHECKPOINT_ROUND: Duration = ROUND;
 
 /// The most inherited leases with an early checkpoint: those that expire first. The renewal of each
 /// waits for a write, and one client may renew thousands of leases, one after the other.
@@ -54,6 +54,9 @@ pub struct LeaseClock {
     by_deadline: BTreeSet<(Instant, LeaseId)>,
     /// The last moment at which clients were certainly able to renew.
     served: Instant,
+    /// When the leader last looked for expired leases. Renewals must not put the next round off,
+    /// because checkpoints are written in rounds.
+    last_round: Instant,
     started: Instant,
     next_checkpoint: Instant,
 }
@@ -124,6 +127,7 @@ impl LeaseClock {
             leases: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
             served: now,
+            last_round: now,
             started: now,
             next_checkpoint: now + FIRST_CHECKPOINT_ROUND,
         };
@@ -143,6 +147,7 @@ impl LeaseClock {
                 if self.leases.is_empty() {
                     // Nobody looked after the clock while there was nothing to renew.
                     self.served = now;
+                    self.last_round = now;
                 }
                 if !self.leases.contains_key(&lease.id) {
                     let checkpoint = lease.remaining_seconds.map(seconds);
@@ -241,9 +246,10 @@ impl LeaseClock {
         })
     }
 
-    /// Returns the leases whose time is over, the oldest first and at most `most` of them. They
-    /// cannot be renewed from now on, because their revocation follows.
+    /// Begins a round. Returns the leases whose time is over, the oldest first and at most `most`
+    /// of them. They cannot be renewed from now on, because their revocation follows.
     pub fn expire(&mut self, now: Instant, most: usize) -> Vec<LeaseId> {
+        self.last_round = now;
         let over = self.by_deadline.iter().take_while(|(at, _)| *at <= now);
         let over: Vec<_> = over.take(most).map(|(_, id)| *id).collect();
         for id in &over {
@@ -258,7 +264,7 @@ impl LeaseClock {
     #[must_use]
     pub fn next_round(&self) -> Option<Instant> {
         let (next_expiry, _) = self.by_deadline.first()?;
-        Some((*next_expiry).min(self.served + ROUND))
+        Some((*next_expiry).min(self.last_round + ROUND))
     }
 
     /// Notes that clients are able to renew at this moment, because a quorum has confirmed the
@@ -457,9 +463,26 @@ mod tests {
     fn a_new_leader_writes_early_checkpoints_for_a_few_leases_that_nobody_has_renewed() {
         let mut clock = LeaseClock::start((1..=5_000).map(|id| lease(id, 30)), START);
         clock.renew(LeaseId(1), START);
-        assert_eq!(clock.checkpoint(at(3), 1_000), []);
+        assert_eq!(clock.checkpoint(at(0), 1_000), []);
         let written = clock.checkpoint(at(4), 1_000);
         assert!(written.iter().map(|lease| lease.id).eq(2..=101));
         assert!(written.iter().all(|lease| lease.seconds == 27));
+    }
+
+    #[test]
+    fn renewals_put_no_round_off() {
+        let mut clock = LeaseClock::start([lease(1, 10), lease(2, 1000)], START);
+        clock.serve(at(1));
+        clock.renew(LeaseId(1), at(1));
+        assert_eq!(clock.next_round(), Some(at(1)));
+        assert_eq!(clock.expire(at(1), 9), []);
+        assert_eq!(clock.next_round(), Some(at(2)));
+    }
+
+    #[test]
+    fn a_leader_that_lasts_for_one_round_shortens_a_lease() {
+        let mut clock = LeaseClock::start([lease(1, 10)], START);
+        let written = clock.checkpoint(at(1) + Duration::from_millis(1), 9);
+        assert_eq!(written, [LeaseTimeLeft { id: 1, seconds: 9 }]);
     }
 }

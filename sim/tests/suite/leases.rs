@@ -9,6 +9,7 @@ use quorate::proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
     StatusRequest,
 };
+use quorate::runtime::Runtime as _;
 use quorate::transport::Channel;
 use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::disk::DiskSpeed;
@@ -25,6 +26,7 @@ use super::secs;
 over_both_engines![
     lease_ends_though_leaders_change,
     short_lease_ends_though_no_leader_lasts_as_long,
+    lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_time,
     lease_is_renewed_through_a_node_whose_disk_stands_still,
     renewal_after_a_checkpoint_counts_for_the_next_leader,
     lease_outlives_a_suspended_machine,
@@ -129,6 +131,31 @@ fn short_lease_ends_though_no_leader_lasts_as_long<E: Engine>() {
             assert!(tenure > 2 || is_alive(cluster), "it was granted for longer");
         }
         assert!(!is_alive(cluster), "it was granted 70 s ago");
+        cluster.assert_sound();
+    });
+}
+
+fn lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_time<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
+        grant(cluster, 10);
+        let (host, id) = (HostId::new(1), ID + 1);
+        let mut leases: Leases<E> = LeaseClient::new(client_channel(host, secs(10)));
+        let _never_ends = cluster.world().spawn(host, async move {
+            let granted = leases.lease_grant(LeaseGrantRequest { id, ttl: 60 }).await;
+            granted.expect("it is granted");
+            loop {
+                let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
+                if let Ok(answers) = leases.lease_keep_alive(requests).await {
+                    let _fails_while_leaders_change = answers.into_inner().message().await;
+                }
+                SimulatedRuntime::<E>::sleep(secs(1) / 5).await;
+            }
+        });
+        for tenure in 1..=15 {
+            change_leader(cluster);
+            assert!(tenure > 4 || is_alive(cluster), "it was granted for longer");
+        }
+        assert!(!is_alive(cluster), "it was granted 30 s ago");
         cluster.assert_sound();
     });
 }
