@@ -125,6 +125,9 @@ impl Timing {
             // rolled back.
             enable_leader_restore: Some(false),
             allow_log_reversion: Some(false),
+            // The default grows to a second, and answered heartbeats do not end it. A quorum that
+            // is back would commit nothing for so long.
+            backoff: "200ms ...200ms".to_owned(),
             ..openraft::Config::default()
         }
     }
@@ -281,5 +284,11 @@ mod tests {
             Timing::default().fit_for(Duration::from_millis(15)),
             Timing::default()
         );
+    }
+
+    #[test]
+    fn backoff_of_replication_does_not_grow() {
+        let backoff = Timing::default().raft_config().build_backoff();
+        assert_eq!(backoff.take(20).max(), Some(Duration::from_millis(200)));
     }
 }
