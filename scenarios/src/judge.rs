@@ -6,6 +6,7 @@
 //! them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Report, Verdict};
@@ -34,6 +35,8 @@ pub struct Evidence {
     pub may_be_stuck: bool,
     /// When the disturbance was over, in the time of the history.
     pub calm_since: Duration,
+    /// The power cuts at named points of core, by their beginnings and in the time of the history.
+    pub point_outages: Vec<Range<Duration>>,
     /// The state of each node on a line, if the cluster did not converge.
     pub standing: String,
     /// The result of the watchers, if there were any and the cluster converged.
@@ -193,6 +196,7 @@ mod tests {
             stuck: None,
             may_be_stuck: false,
             calm_since: Duration::ZERO,
+            point_outages: Vec::new(),
             standing: String::new(),
             watched: None,
             fired: [("crash".to_owned(), 1)].into(),

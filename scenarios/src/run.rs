@@ -248,9 +248,13 @@ fn live<E: Engine>(
         .as_ref()
         .is_some_and(|reason| is_legitimate(reason, &atlas, &able));
     let stuck = stuck.map(|reason| format!("after the heal: {reason}"));
+    let point_outages = (cluster.world().point_outages().iter())
+        .map(|outage| outage.start.saturating_sub(asked)..outage.end.saturating_sub(asked))
+        .collect();
     let mut evidence = Evidence {
         may_be_stuck,
         calm_since,
+        point_outages,
         watched,
         ..evidence(&mut cluster, history, stuck)
     };
@@ -293,6 +297,7 @@ fn evidence<E: Engine>(
         stuck,
         may_be_stuck: false,
         calm_since: Duration::ZERO,
+        point_outages: Vec::new(),
         standing: standing.unwrap_or_default(),
         watched: None,
         fired: fired

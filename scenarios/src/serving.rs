@@ -1,5 +1,6 @@
 //! Whether the cluster went on taking writes while it was disturbed.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Report, Verdict};
@@ -15,14 +16,21 @@ const AGAIN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Passes if the cluster converged, and if until the end of the disturbance no five seconds passed
 /// without a client's successful write.
+///
+/// A scenario's own faults leave a quorum. A power cut at a named point comes on top of them and
+/// may take it, so the time until the power is back does not count.
 #[must_use]
 pub fn goes_on_writing(evidence: &Evidence) -> Report {
     let converged = converges(evidence);
     let Ok(history) = &evidence.history else {
         return converged;
     };
-    match longest_pause(history, evidence.calm_since) {
-        (from, until) if converged.verdict == Verdict::Pass && until - from > AGAIN_WITHIN => {
+    let outages = &evidence.point_outages;
+    match longest_pause(history, evidence.calm_since, outages) {
+        (from, until)
+            if converged.verdict == Verdict::Pass
+                && with_power(from, until, outages) > AGAIN_WITHIN =>
+        {
             Report::fail(format!(
                 "no write succeeded between {from:?} and {until:?}, which is longer than {AGAIN_WITHIN:?}"
             ))
@@ -32,7 +40,11 @@ pub fn goes_on_writing(evidence: &Evidence) -> Report {
 }
 
 /// The longest time before `end` in which no write succeeded.
-fn longest_pause(history: &History, end: Duration) -> (Duration, Duration) {
+fn longest_pause(
+    history: &History,
+    end: Duration,
+    outages: &[Range<Duration>],
+) -> (Duration, Duration) {
     let writes = history
         .clients()
         .filter(|operation| operation.is_ok() && WRITES.contains(&operation.function.as_str()));
@@ -44,8 +56,18 @@ fn longest_pause(history: &History, end: Duration) -> (Duration, Duration) {
     moments.sort_unstable();
     let pauses = moments.windows(2).map(|pair| (pair[0], pair[1]));
     pauses
-        .max_by_key(|(from, until)| *until - *from)
+        .max_by_key(|(from, until)| with_power(*from, *until, outages))
         .unwrap_or_default()
+}
+
+/// The time between two moments that lies in none of the `outages`, which are sorted by beginning.
+fn with_power(mut from: Duration, until: Duration, outages: &[Range<Duration>]) -> Duration {
+    let mut time = Duration::ZERO;
+    for outage in outages {
+        time += outage.start.min(until).saturating_sub(from);
+        from = from.max(outage.end);
+    }
+    time + until.saturating_sub(from)
 }
 
 #[cfg(test)]
@@ -74,11 +96,20 @@ mod tests {
         .collect();
         let history = read(lines.join("\n").as_bytes(), None).expect("it is a history");
         let secs = Duration::from_secs;
-        assert_eq!(longest_pause(&history, secs(9)), (secs(1), secs(6)));
-        assert_eq!(longest_pause(&history, secs(12)), (secs(6), secs(12)));
+        assert_eq!(longest_pause(&history, secs(9), &[]), (secs(1), secs(6)));
+        assert_eq!(longest_pause(&history, secs(12), &[]), (secs(6), secs(12)));
         assert_eq!(
-            longest_pause(&History::default(), secs(9)),
+            longest_pause(&History::default(), secs(9), &[]),
             (secs(0), secs(9))
         );
+    }
+
+    #[test]
+    fn outages_count_once_and_only_inside_a_pause() {
+        let secs = Duration::from_secs;
+        let outages = [(0, 1), (4, 7), (5, 6), (6, 8), (9, 12), (20, 22)];
+        let outages = outages.map(|(from, until)| secs(from)..secs(until));
+        assert_eq!(with_power(secs(2), secs(10), &outages), secs(3));
+        assert_eq!(with_power(secs(13), secs(19), &outages), secs(6));
     }
 }

@@ -6,6 +6,7 @@ mod actions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -81,6 +82,8 @@ pub struct SimulatedWorld<E: Engine> {
     restarts: BTreeMap<HostId, Duration>,
     /// Machines whose disks may hold something else than they should.
     suspect: BTreeSet<HostId>,
+    /// The times for which named points of core have cut the power of a machine.
+    point_outages: Vec<Range<Duration>>,
     crash_modes: rand::rngs::SmallRng,
 }
 
@@ -145,6 +148,7 @@ impl<E: Engine> SimulatedWorld<E> {
             fired: BTreeMap::new(),
             restarts: BTreeMap::new(),
             suspect: BTreeSet::new(),
+            point_outages: Vec::new(),
             crash_modes: seed.labelled("crash modes").rng(),
         }
     }
@@ -303,6 +307,13 @@ impl<E: Engine> SimulatedWorld<E> {
         &self.suspect
     }
 
+    /// The times for which named points of core have cut the power of a machine, by their
+    /// beginnings. Points take no care of the quorum.
+    #[must_use]
+    pub fn point_outages(&self) -> &[Range<Duration>] {
+        &self.point_outages
+    }
+
     /// Turns the named points of core on or off.
     pub fn set_buggify(&mut self, on: bool) {
         let run = on.then(|| self.seed.labelled("buggify"));
@@ -413,6 +424,9 @@ impl<E: Engine> SimulatedWorld<E> {
             self.count(Place::Host(host), "power-lost", String::new());
             self.drop_process(host);
             let of_point = self.machine(host).points().take_dark();
+            let now = self.now();
+            self.point_outages
+                .extend(of_point.map(|time| now..now + time));
             if let Some(delay) = self.restarts.remove(&host).or(of_point) {
                 self.later(delay, Later::Start(host));
             }
