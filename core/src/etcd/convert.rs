@@ -60,6 +60,7 @@ pub(super) fn uncoded(status: Status) -> Status {
 pub(super) fn read_failed(error: ReadError) -> Status {
     match error {
         ReadError::Rejected(rejection) => rejected(&rejection),
+        ReadError::TooLong => Status::resource_exhausted(format!("etcdserver: {error}")),
         // Raft is being restarted here. Another node can answer.
         ReadError::State(StateError::Closed) => EtcdError::Stopped.into(),
         // Another node can answer. The log has the error already, and clients try again at once.

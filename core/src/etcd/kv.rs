@@ -4,12 +4,14 @@
 //! error. First come checks of the request itself, then of its size, then of the state. Writes are
 //! proposed once. Reads are linearizable unless they are marked `serializable`.
 
+use std::sync::Arc;
+
 use prost::Message;
 use tonic::Status;
 
 use super::backend::Backend;
 use super::convert::{fill, read_failed, rejected};
-use super::read_txn;
+use super::{long_range, read_txn};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::{
@@ -17,25 +19,33 @@ use crate::proto::etcdserverpb::{
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use crate::proto::store::command::Body;
-use crate::state::{Response, Total, command, validate};
+use crate::state::{ReadError, Response, Total, command, validate};
+use crate::transport::grpc::Reply;
 
 /// The largest request that is proposed, as etcd's `--max-request-bytes`.
 pub const MAX_REQUEST_BYTES: usize = 1536 * 1024;
 
+/// `admitted` is the node as the caller may use it, or the reason why the caller may not.
 pub(super) async fn range<B: Backend>(
-    backend: &B,
+    admitted: Result<B, EtcdError>,
     request: RangeRequest,
-) -> Result<RangeResponse, Status> {
+) -> Result<Reply<RangeResponse>, Status> {
     validate::range(&request).map_err(|rejection| rejected(&rejection))?;
+    let backend = admitted?;
     if !request.serializable {
         backend.read_barrier().await.map_err(EtcdError::from)?;
     }
-    let mut response = backend
-        .range(request, Total::Counted)
-        .await
-        .map_err(read_failed)?;
-    fill(backend, &mut response.header);
-    Ok(response)
+    match backend.range(request.clone(), Total::Counted).await {
+        Ok(mut response) => {
+            fill(&backend, &mut response.header);
+            Ok(Reply::Whole(response))
+        }
+        Err(ReadError::TooLong) if long_range::serves(&request) => {
+            // In a box, so that the future of a usual range stays small.
+            Box::pin(long_range::reply(Arc::new(backend), request)).await
+        }
+        Err(error) => Err(read_failed(error)),
+    }
 }
 
 pub(super) async fn put<B: Backend>(

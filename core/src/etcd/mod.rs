@@ -12,6 +12,7 @@
 //! | `kv.rs` | range, put, delete, transactions, compaction |
 //! | `read_txn.rs` | read-only transactions |
 //! | `range_stream.rs` | a range in pieces |
+//! | `long_range.rs` | a range that is read in pieces and sent as one response |
 //! | `watch.rs`, `watchers.rs` | changes as they happen and from history; what each watcher still has to get |
 //! | `lock.rs`, `election.rs`, `queue.rs` | one owner at a time, and the queue under both |
 //! | `health.rs` | gRPC's health protocol |
@@ -38,6 +39,7 @@ mod health;
 mod kv;
 mod lease;
 mod lock;
+mod long_range;
 mod maintenance;
 mod metrics_page;
 mod pages;
@@ -240,7 +242,11 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             };
         }
         match request.uri().path() {
-            "/etcdserverpb.KV/Range" => checked!(validate::range, kv::range),
+            "/etcdserverpb.KV/Range" => {
+                let admitted = admit(&self.backend, &claim, Right::User).await;
+                let call = |message| kv::range(admitted, message);
+                grpc::long_unary::<R, _, _, _>(request, limits, holding, call).await
+            }
             "/etcdserverpb.KV/Put" => checked!(validate::put, kv::put),
             "/etcdserverpb.KV/Txn" => checked!(validate::txn, kv::txn, kv::inspect_txn),
             "/etcdserverpb.KV/DeleteRange" => checked!(validate::delete_range, kv::delete_range),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, TryStreamExt as _};
 use prost::Message as _;
 use tonic::Status;
 
@@ -17,7 +17,7 @@ use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
-use crate::state::{Total, validate};
+use crate::state::{ReadError, Total, validate};
 
 /// The texts of etcd, which has no other error with this code.
 const NO_ORDER: &str = "RangeStream does not support custom sort orders";
@@ -40,6 +40,18 @@ pub(super) async fn range_stream<B: Backend>(
     }
     // A refusal is the answer to the call, not the end of a stream that has begun.
     backend.permits(|rights| rights.read(&request.key, &request.range_end))?;
+    Ok(
+        pieces(backend, request).map_ok(|piece| RangeStreamResponse {
+            range_response: Some(piece),
+        }),
+    )
+}
+
+/// The pieces of a range that has passed [`check_order`]. Each is read when it is asked for.
+pub(super) fn pieces<B: Backend>(
+    backend: Arc<B>,
+    request: RangeRequest,
+) -> impl Stream<Item = Result<RangeResponse, Status>> + Send + 'static {
     let pieces = Pieces {
         backend,
         left: (request.limit > 0).then_some(request.limit),
@@ -47,17 +59,17 @@ pub(super) async fn range_stream<B: Backend>(
         piece: FIRST_PIECE,
         first: None,
     };
-    Ok(stream::try_unfold(Some(pieces), |pieces| async {
+    stream::try_unfold(Some(pieces), |pieces| async {
         match pieces {
             Some(pieces) => pieces.next().await.map(Some),
             None => Ok(None),
         }
-    }))
+    })
 }
 
 /// Only keys in table order can be sent as they are read. Clients react to this error with a plain
 /// range.
-fn check_order(request: &RangeRequest) -> Result<(), Status> {
+pub(super) fn check_order(request: &RangeRequest) -> Result<(), Status> {
     let by_key_upwards = request.sort_order() == SortOrder::None
         || (request.sort_order() == SortOrder::Ascend && request.sort_target() == SortTarget::Key);
     if !by_key_upwards {
@@ -89,7 +101,7 @@ struct Pieces<B> {
 
 impl<B: Backend> Pieces<B> {
     /// Reads one piece. Returns it with the rest of the range.
-    async fn next(mut self) -> Result<(RangeStreamResponse, Option<Self>), Status> {
+    async fn next(mut self) -> Result<(RangeResponse, Option<Self>), Status> {
         let whole = self.request.count_only;
         let limit = self.left.map_or(self.piece, |left| left.min(self.piece));
         let request = RangeRequest {
@@ -101,7 +113,7 @@ impl<B: Backend> Pieces<B> {
             None => Total::Counted,
             Some(_) => Total::Unknown,
         };
-        let read = self.backend.range(request, total).await;
+        let read = read_piece(self.backend.as_ref(), request, total).await;
         let mut response = read.map_err(read_failed)?;
         let present = response.header.as_ref().map_or(0, |header| header.revision);
         let (revision, count) = *self
@@ -115,14 +127,14 @@ impl<B: Backend> Pieces<B> {
             // keys.
             response.header = header(self.backend.as_ref(), revision);
             response.count = count;
-            return Ok((piece(response), None));
+            return Ok((response, None));
         }
         self.go_on_behind(&response, revision);
         let keys = RangeResponse {
             kvs: response.kvs,
             ..RangeResponse::default()
         };
-        Ok((piece(keys), Some(self)))
+        Ok((keys, Some(self)))
     }
 
     fn go_on_behind(&mut self, response: &RangeResponse, revision: Revision) {
@@ -136,7 +148,21 @@ impl<B: Backend> Pieces<B> {
         if self.request.revision <= 0 {
             self.request.revision = revision.0;
         }
-        self.piece = next_piece(response, self.piece);
+        self.piece = next_piece(response);
+    }
+}
+
+/// Reads a piece. It has a single key if the keys are far larger than its limit expects.
+pub(super) async fn read_piece<B: Backend>(
+    backend: &B,
+    mut request: RangeRequest,
+    total: Total,
+) -> Result<RangeResponse, ReadError> {
+    loop {
+        match backend.range(request.clone(), total).await {
+            Err(ReadError::TooLong) if request.limit > 1 => request.limit = 1,
+            read => return read,
+        }
     }
 }
 
@@ -146,18 +172,11 @@ pub(super) fn behind(response: &RangeResponse) -> Option<Bytes> {
     Some([&last.key[..], &[0]].concat().into())
 }
 
-/// The number of keys for the next piece, after one of at most `piece` keys.
-pub(super) fn next_piece(response: &RangeResponse, piece: i64) -> i64 {
+/// The number of keys for the next piece.
+pub(super) fn next_piece(response: &RangeResponse) -> i64 {
     let bytes = response.encoded_len().max(1);
     let keys = response.kvs.len().saturating_mul(PIECE_BYTES) / bytes;
     // At most four times as many as before, because the next ones may be larger.
-    i64::try_from(keys)
-        .unwrap_or(i64::MAX)
-        .clamp(1, piece.saturating_mul(4))
-}
-
-const fn piece(response: RangeResponse) -> RangeStreamResponse {
-    RangeStreamResponse {
-        range_response: Some(response),
-    }
+    let keys = keys.min(response.kvs.len() * 4).max(1);
+    i64::try_from(keys).unwrap_or(i64::MAX)
 }

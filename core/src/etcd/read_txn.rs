@@ -110,7 +110,7 @@ async fn at<B: Backend>(
             return Ok(None);
         }
         let request = range_request.clone();
-        let response = range(backend, request, revision, Total::Counted).await?;
+        let response = range(backend, request, revision).await?;
         bytes += response.encoded_len();
         responses.push(ResponseOp {
             response: Some(Response::ResponseRange(response)),
@@ -135,7 +135,6 @@ async fn range<B: Backend>(
     backend: &B,
     mut request: RangeRequest,
     revision: Revision,
-    total: Total,
 ) -> Result<RangeResponse, ReadError> {
     if request.revision > revision.0 {
         return Err(Rejection::FutureRevision.into());
@@ -143,7 +142,7 @@ async fn range<B: Backend>(
     if request.revision <= 0 {
         request.revision = revision.0;
     }
-    let mut response = backend.range(request, total).await?;
+    let mut response = backend.range(request, Total::Counted).await?;
     // All responses of a transaction have its revision, not the node's present one.
     response.header = Some(ResponseHeader {
         revision: revision.0,
@@ -152,10 +151,11 @@ async fn range<B: Backend>(
     Ok(response)
 }
 
-fn compared(compare: &Compare) -> RangeRequest {
+fn compared(compare: &Compare, revision: Revision) -> RangeRequest {
     RangeRequest {
         key: compare.key.clone(),
         range_end: compare.range_end.clone(),
+        revision: revision.0,
         keys_only: target(compare) != Some(CompareTarget::Value),
         // A read of one key needs no pieces, and is fastest without a limit.
         limit: if compare.range_end.is_empty() {
@@ -175,10 +175,10 @@ async fn holds<B: Backend>(
     compare: &Compare,
     revision: Revision,
 ) -> Result<bool, ReadError> {
-    let mut request = compared(compare);
+    let mut request = compared(compare, revision);
     let mut is_empty = true;
     loop {
-        let response = range(backend, request.clone(), revision, Total::Unknown).await?;
+        let response = range_stream::read_piece(backend, request.clone(), Total::Unknown).await?;
         if !response.kvs.iter().all(|kv| satisfied(compare, kv)) {
             return Ok(false);
         }
@@ -191,7 +191,7 @@ async fn holds<B: Backend>(
             }
             _ => return Ok(true),
         }
-        request.limit = range_stream::next_piece(&response, request.limit);
+        request.limit = range_stream::next_piece(&response);
     }
 }
 

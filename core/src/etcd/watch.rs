@@ -29,7 +29,7 @@ use crate::ids::Revision;
 use crate::proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
 use crate::runtime::Runtime;
 use crate::state::{Auth, Subscription};
-use crate::transport::Messages;
+use crate::transport::{Fragmented, Messages};
 
 /// How many bytes of changes are taken from the feed at a time.
 const PAGE_BYTES: usize = 1 << 20;
@@ -43,7 +43,7 @@ pub(super) fn watch<R: Runtime, B: Backend>(
     leader: Leader,
     watchers: Watchers,
     metrics: StreamMetrics,
-) -> impl Stream<Item = Result<WatchResponse, Status>> + Send + 'static {
+) -> impl Stream<Item = Result<Fragmented<WatchResponse>, Status>> + Send + 'static {
     let stream = WatchStream {
         checked: backend.auth(),
         backend,
@@ -84,12 +84,10 @@ struct WatchStream<R: Runtime, B> {
 }
 
 impl<R: Runtime, B: Backend> WatchStream<R, B> {
-    async fn next(&mut self) -> Result<Option<WatchResponse>, Status> {
+    async fn next(&mut self) -> Result<Option<Fragmented<WatchResponse>>, Status> {
         loop {
             self.check_rights();
-            if let Some(mut response) = self.watchers.pop() {
-                fill(self.backend.as_ref(), &mut response.header);
-                self.metrics.count_events(response.events.len());
+            if let Some(response) = self.pop() {
                 return Ok(Some(response));
             }
             // Requests go first: the client may cancel a watcher that has much to read.
@@ -102,6 +100,20 @@ impl<R: Runtime, B: Backend> WatchStream<R, B> {
                 }
                 self.wait().await?;
             }
+        }
+    }
+
+    /// The next response that is ready, with all its fragments.
+    fn pop(&mut self) -> Option<Fragmented<WatchResponse>> {
+        let mut leading = Vec::new();
+        loop {
+            let mut last = self.watchers.pop()?;
+            fill(self.backend.as_ref(), &mut last.header);
+            self.metrics.count_events(last.events.len());
+            if !last.fragment {
+                return Some(Fragmented { leading, last });
+            }
+            leading.push(last);
         }
     }
 

@@ -23,7 +23,9 @@ use crate::proto::store::Role;
 use crate::tls::PeerIdentity;
 use crate::tls::handshake::Peer;
 use crate::tls::peer::{Standing, judge, judge_api_client, may_lead};
-use crate::transport::{Body, Connection, Handler, MessageBudget, OWN_SERVICES, Request, Services};
+use crate::transport::{
+    Body, Connection, Handler, MessageBudget, OWN_SERVICES, Request, Services, handle_forwarded,
+};
 
 /// The calls of a candidate or leader. They change this node's log, its member view and its role.
 const LEADER_CALLS: [&str; 7] = [
@@ -154,7 +156,7 @@ impl<E: Handler<Peer>> Handler<Peer> for AccessControl<E> {
             let budget = self.budget(node);
             self.members.call(connection, request, Some(budget)).await
         } else {
-            Arc::clone(&self.etcd).handle(connection, request).await
+            handle_forwarded(Arc::clone(&self.etcd), &connection, request).await
         }
     }
 }

@@ -112,7 +112,9 @@ impl<R: Runtime> EtcdBackend<R> {
         outcome
             .map_err(Into::into)
             .inspect_err(|error| match error {
-                ReadError::Rejected(_) | ReadError::State(StateError::Closed) => {}
+                ReadError::Rejected(_)
+                | ReadError::TooLong
+                | ReadError::State(StateError::Closed) => {}
                 ReadError::State(error) => self.replica.trouble().note_failed_read(error, R::now()),
             })
     }

@@ -353,16 +353,13 @@ impl Change<'_, '_> {
             Body::DeleteRange(request) => {
                 validate::delete_range(request)?;
                 self.check_deletes_fit(&[request])?;
-                Ok(Response::DeleteRange(self.delete_range(request)?))
+                let response = self.delete_range(request)?;
+                Ok(self.if_complete(Response::DeleteRange(response)))
             }
             Body::Txn(request) => {
                 validate::txn(request)?;
                 let response = self.txn(request)?;
-                Ok(if self.is_answer_too_large() {
-                    Response::AnswerTooLarge
-                } else {
-                    Response::Txn(response)
-                })
+                Ok(self.if_complete(Response::Txn(response)))
             }
             Body::LeaseGrant(request) => Ok(Response::LeaseGrant(self.grant(request)?)),
             Body::LeaseRevoke(request) => Ok(Response::LeaseRevoke(self.revoke(log_id, request)?)),

@@ -8,6 +8,7 @@ use super::feed::{LARGEST_CHANGE, event_weight};
 use super::keyspace::{KeyVersion, Keyspace, NewVersion};
 use super::position::Position;
 use super::range::View;
+use super::response::Response;
 use super::scan::{self, Bounds};
 use super::validate::NESTED_OPERATIONS;
 use crate::etcd_error::EtcdError;
@@ -62,7 +63,7 @@ impl From<EtcdError> for Failure {
 /// Keys are deleted in pages of this size, so that a delete of everything needs little memory.
 const DELETE_PAGE: usize = 512;
 
-/// Size of a transaction's answer in bytes after which no more is read for it. Small requests could
+/// Size of an answer in memory, in bytes, after which no more is read for it. Small requests could
 /// otherwise read the whole keyspace a thousand times, all of it in memory at once.
 pub const LONGEST_ANSWER: usize = 64 << 20;
 
@@ -110,7 +111,7 @@ impl<'b, 'c> Change<'b, 'c> {
     /// Whether data that only the answer needs shall be read.
     pub(super) fn reads_answer(&mut self) -> bool {
         let reads_answer = self.reader == AnswerReader::Client;
-        let fits = self.answered <= LONGEST_ANSWER;
+        let fits = !self.left_out && self.answered <= LONGEST_ANSWER;
         self.left_out |= reads_answer && !fits;
         reads_answer && fits
     }
@@ -120,9 +121,18 @@ impl<'b, 'c> Change<'b, 'c> {
         self.answered += bytes;
     }
 
-    /// Whether a part of the transaction's answer was left out because of its size.
-    pub(super) fn is_answer_too_large(&self) -> bool {
-        self.left_out
+    /// Reads no more for the answer, because a part of it is too large.
+    pub(super) fn give_answer_up(&mut self) {
+        self.left_out = true;
+    }
+
+    /// The response, unless a part of it was left out because of its size.
+    pub(super) fn if_complete(&self, response: Response) -> Response {
+        if self.left_out {
+            Response::AnswerTooLarge
+        } else {
+            response
+        }
     }
 
     /// The revision that an operation of this change sees.
@@ -213,13 +223,12 @@ impl<'b, 'c> Change<'b, 'c> {
         request: &DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, StateError> {
         let bounds = Bounds::new(&request.key, &request.range_end);
-        let tells_previous = request.prev_kv && self.reads_answer();
         let mut response = DeleteRangeResponse::default();
         if let Bounds::One(key) = bounds {
             if let Some(existing) = self.keyspace.existing(key)? {
                 response
                     .prev_kvs
-                    .extend(self.delete(&request.key, &existing, tells_previous)?);
+                    .extend(self.delete(&request.key, &existing, request.prev_kv)?);
                 response.deleted = 1;
             }
         } else {
@@ -234,7 +243,7 @@ impl<'b, 'c> Change<'b, 'c> {
                 for (key, existing) in &page {
                     response
                         .prev_kvs
-                        .extend(self.delete(key, existing, tells_previous)?);
+                        .extend(self.delete(key, existing, request.prev_kv)?);
                     response.deleted += 1;
                 }
                 match page.into_iter().next_back() {
@@ -296,6 +305,7 @@ impl<'b, 'c> Change<'b, 'c> {
         existing: &KeyVersion,
         answer: bool,
     ) -> Result<Option<KeyValue>, StateError> {
+        let answer = answer && self.reads_answer();
         let wanted = answer || self.listening == Listening::EventsWithPrevious;
         let previous = if wanted {
             Some(existing.key_value(key.clone(), self.keyspace.value(key, existing)?))
@@ -321,7 +331,9 @@ impl<'b, 'c> Change<'b, 'c> {
             };
             self.tell(EventType::Delete, kv, previous.clone());
         }
-        Ok(previous.filter(|_| answer))
+        Ok(previous.filter(|_| answer).inspect(|kv| {
+            self.add_to_answer(size_of::<KeyValue>() + kv.key.len() + kv.value.len());
+        }))
     }
 
     fn next_position(&mut self) -> Position {

@@ -134,6 +134,9 @@ pub enum ReadError {
     /// An answer for the client.
     #[error(transparent)]
     Rejected(#[from] Rejection),
+    /// The read would take more memory than [`LONGEST_ANSWER`](super::LONGEST_ANSWER).
+    #[error("the range is too long to be read at once: ask for it with a limit")]
+    TooLong,
     /// A failure of this node.
     #[error(transparent)]
     State(#[from] StateError),

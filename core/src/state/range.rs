@@ -83,8 +83,11 @@ pub(super) fn range(
     let extent = Extent {
         keep,
         counts: counted.is_none(),
+        narrow: &|found| narrow(request, found),
     };
-    let Scanned { mut found, count } = scan(connection, &bounds, revision, extent, slices)?;
+    let Scanned {
+        mut found, count, ..
+    } = scan(connection, &bounds, revision, extent, slices)?;
     let count = counted.unwrap_or(as_i64(count));
     if request.count_only {
         return Ok(RangeResponse {
@@ -93,25 +96,19 @@ pub(super) fn range(
             ..RangeResponse::default()
         });
     }
-    found.retain(|found| passes(request, &found.version));
+    narrow(request, &mut found);
     let order = Order::of(request);
     let mut kvs = if order.by == SortTarget::Value {
         let mut kvs = with_values(connection, found, revision, slices)?;
         order.sort(&mut kvs, |a, b| a.value.cmp(&b.value));
         kvs
+    } else if request.keys_only {
+        found
+            .into_iter()
+            .map(|found| found.version.key_value(found.key, Bytes::new()))
+            .collect()
     } else {
-        order.sort(&mut found, |a, b| order.compare(a, b));
-        if request.limit > 0 {
-            found.truncate(rows_for_limit(request.limit));
-        }
-        if request.keys_only {
-            found
-                .into_iter()
-                .map(|found| found.version.key_value(found.key, Bytes::new()))
-                .collect()
-        } else {
-            with_values(connection, found, revision, slices)?
-        }
+        with_values(connection, found, revision, slices)?
     };
     let more = request.limit > 0 && as_i64(kvs.len()) > request.limit;
     if more {
@@ -126,6 +123,18 @@ pub(super) fn range(
         more,
         count,
     })
+}
+
+/// Applies the filters of a request. Applies its order and limit too, unless they need the values.
+fn narrow(request: &RangeRequest, found: &mut Vec<FoundVersion>) {
+    found.retain(|found| passes(request, &found.version));
+    let order = Order::of(request);
+    if order.by != SortTarget::Value {
+        order.sort(found, |a, b| order.compare(a, b));
+        if request.limit > 0 {
+            found.truncate(rows_for_limit(request.limit));
+        }
+    }
 }
 
 const POINT: &str = "SELECT head, created, version, lease, jump, steps,
@@ -258,9 +267,11 @@ mod tests {
 
     use super::super::scan::scan_sql;
     use super::*;
-    use crate::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+    use crate::proto::etcdserverpb::{
+        CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op,
+    };
     use crate::proto::store::{LogId, command::Body};
-    use crate::state::{Durability, Reader, State, command};
+    use crate::state::{Durability, Reader, Response, State, command};
     use crate::storage::sqlite::{Databases, OpenMode};
 
     /// A state and its writer.
@@ -284,14 +295,19 @@ mod tests {
         }
 
         fn apply(&mut self, body: Body) {
+            self.answer(body);
+        }
+
+        fn answer(&mut self, body: Body) -> Response {
             self.index += 1;
             let log_id = LogId {
                 term: 1,
                 index: self.index,
             };
             let mut batch = self.state.begin().unwrap();
-            batch.apply(log_id, Some(&command(body)), None).unwrap();
+            let response = batch.apply(log_id, Some(&command(body)), None).unwrap();
             batch.commit(Durability::Lazy).unwrap();
+            response
         }
     }
 
@@ -428,6 +444,53 @@ mod tests {
         };
         let refused = reader.range(&gone).unwrap_err();
         assert!(matches!(refused, ReadError::Rejected(Rejection::Compacted)));
+    }
+
+    #[test]
+    fn a_missing_version_is_damage() {
+        for gone in 0..2 {
+            let mut written = Written::new();
+            (0..2).for_each(|number| written.apply(put(number, 1)));
+            let other = Connection::open(written.dir.path().join("state.db")).unwrap();
+            let deleted = other.execute("DELETE FROM history WHERE key = ?1", [&*key(gone)]);
+            assert_eq!(deleted, Ok(1));
+            let read = written.reader().range(&RangeRequest {
+                key: key(0),
+                range_end: key(2),
+                ..RangeRequest::default()
+            });
+            assert!(matches!(read, Err(ReadError::State(error)) if error.is_damage()));
+        }
+    }
+
+    #[test]
+    fn a_write_takes_effect_though_its_answer_is_too_large() {
+        let mut written = Written::new();
+        for number in 0..70 {
+            written.apply(Body::Put(PutRequest {
+                key: key(number),
+                value: vec![0; 1 << 20].into(),
+                ..PutRequest::default()
+            }));
+        }
+        let all = RangeRequest {
+            key: key(0),
+            range_end: key(70),
+            ..RangeRequest::default()
+        };
+        let request = Some(request_op::Request::RequestRange(all.clone()));
+        let read = Body::Txn(TxnRequest {
+            success: vec![RequestOp { request }],
+            ..TxnRequest::default()
+        });
+        let delete = Body::DeleteRange(DeleteRangeRequest {
+            key: key(0),
+            range_end: key(70),
+            prev_kv: true,
+        });
+        assert!(matches!(written.answer(read), Response::AnswerTooLarge));
+        assert!(matches!(written.answer(delete), Response::AnswerTooLarge));
+        assert_eq!(written.reader().range(&all).unwrap().count, 0);
     }
 
     /// With a join, or with the limit as a parameter, SQLite would prepare the statement again for

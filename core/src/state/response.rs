@@ -21,7 +21,7 @@ pub enum Response {
     DeleteRange(DeleteRangeResponse),
     /// A transaction took one of its branches.
     Txn(TxnResponse),
-    /// A transaction ran, and its answer is too large to be sent.
+    /// A transaction or a delete ran, and its answer is too large to be sent.
     AnswerTooLarge,
     /// History up to a revision is compacted.
     Compact(CompactionResponse),

@@ -1,10 +1,13 @@
 //! Finding the versions in a range, and fetching their values.
 //!
-//! Reads beside the writer do both in slices: `range.rs` explains why.
+//! Reads beside the writer do both in slices: `range.rs` explains why. Each of the two
+//! fails with [`ReadError::TooLong`] when it has collected more than [`LONGEST_ANSWER`].
 
 use bytes::Bytes;
-use rusqlite::{Connection, OptionalExtension};
+use rusqlite::blob::Blob;
+use rusqlite::{Connection, ErrorCode, MAIN_DB, OptionalExtension};
 
+use super::change::LONGEST_ANSWER;
 use super::checksum::Label;
 use super::error::{ReadError, StateError};
 use super::keyspace::{KeyVersion, version_before};
@@ -125,6 +128,13 @@ pub(super) struct FoundVersion {
     pub(super) version: KeyVersion,
 }
 
+impl FoundVersion {
+    /// The bytes that it takes in memory.
+    fn weight(&self) -> usize {
+        size_of::<Self>() + self.key.len()
+    }
+}
+
 /// The existing keys of a range after `after`, at most `limit` of them.
 pub(super) fn existing_keys(
     connection: &Connection,
@@ -171,12 +181,14 @@ fn count_few(
 }
 
 /// How much of a range a scan returns.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Extent {
+#[derive(Clone, Copy)]
+pub(super) struct Extent<'n> {
     /// The versions to return, at most.
     pub(super) keep: usize,
     /// Whether the others are looked at too, to count them.
     pub(super) counts: bool,
+    /// Drops versions that cannot be in the answer. It is called when they take too much memory.
+    pub(super) narrow: &'n dyn Fn(&mut Vec<FoundVersion>),
 }
 
 /// The versions in a range at a revision.
@@ -186,11 +198,27 @@ pub(super) struct Scanned {
     pub(super) found: Vec<FoundVersion>,
     /// The number of versions that were looked at.
     pub(super) count: usize,
+    /// The bytes that `found` takes in memory.
+    weight: usize,
 }
 
 impl Scanned {
-    fn is_complete(&self, extent: Extent) -> bool {
+    fn is_complete(&self, extent: Extent<'_>) -> bool {
         !extent.counts && self.found.len() >= extent.keep
+    }
+
+    fn add(&mut self, version: FoundVersion, extent: Extent<'_>) -> Result<(), ReadError> {
+        self.weight += version.weight();
+        self.found.push(version);
+        if self.weight > LONGEST_ANSWER {
+            (extent.narrow)(&mut self.found);
+            self.weight = self.found.iter().map(FoundVersion::weight).sum();
+            // With less room, every few keys would cost a sort.
+            if self.weight > LONGEST_ANSWER / 2 {
+                return Err(ReadError::TooLong);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -199,7 +227,7 @@ pub(super) fn scan(
     connection: &Connection,
     bounds: &Bounds<'_>,
     revision: i64,
-    extent: Extent,
+    extent: Extent<'_>,
     slices: &mut Slices<'_>,
 ) -> Result<Scanned, ReadError> {
     let bound = Position::after(revision);
@@ -235,9 +263,9 @@ fn add_found(
     after: Option<&[u8]>,
     bound: Position,
     rows: usize,
-    extent: Extent,
+    extent: Extent<'_>,
     scanned: &mut Scanned,
-) -> Result<Option<Bytes>, StateError> {
+) -> Result<Option<Bytes>, ReadError> {
     let (condition, ends) = bounds.condition(after);
     let mut statement = connection.prepare_cached(&scan_sql(condition))?;
     let mut looked_at = statement.query(ends)?;
@@ -250,7 +278,7 @@ fn add_found(
             scanned.count += 1;
             if scanned.found.len() < extent.keep {
                 let key = blob(row, 0)?;
-                scanned.found.push(FoundVersion { key, version });
+                scanned.add(FoundVersion { key, version }, extent)?;
             }
         }
         seen += 1;
@@ -299,29 +327,33 @@ pub(super) fn with_values(
 ) -> Result<Vec<KeyValue>, ReadError> {
     let mut kvs = Vec::with_capacity(found.len());
     let mut found = found.into_iter();
-    add_values(connection, &mut found, slices, &mut kvs)?;
+    let mut room = LONGEST_ANSWER;
+    add_values(connection, &mut found, slices, &mut kvs, &mut room)?;
     while found.len() > 0 {
         (slices.pause)(revision)?;
-        add_values(connection, &mut found, slices, &mut kvs)?;
+        add_values(connection, &mut found, slices, &mut kvs, &mut room)?;
     }
     Ok(kvs)
 }
 
-/// Fetches one slice of the values.
+/// Fetches one slice of the values, and takes their memory from the bytes in `room`.
 fn add_values(
     connection: &Connection,
     found: &mut impl Iterator<Item = FoundVersion>,
     slices: &Slices<'_>,
     kvs: &mut Vec<KeyValue>,
-) -> Result<(), StateError> {
-    let mut statement =
-        connection.prepare_cached("SELECT value FROM history WHERE position = ?1")?;
+    room: &mut usize,
+) -> Result<(), ReadError> {
+    let (mut handle, mut sealed) = (None, Vec::new());
     let mut bytes = 0;
     for FoundVersion { key, version } in found.take(slices.rows) {
-        let mut rows = statement.query([version.head.0])?;
-        let row = rows.next()?.ok_or_else(|| missing(version.head))?;
-        let sealed = row.get_ref(0)?.as_blob().map_err(rusqlite::Error::from)?;
-        let value = Label::of(&key, &version).open(sealed)?;
+        let stored = stored_value(connection, handle.take(), version.head)?;
+        let weight = size_of::<KeyValue>() + key.len() + stored.len();
+        *room = room.checked_sub(weight).ok_or(ReadError::TooLong)?;
+        sealed.resize(stored.len(), 0);
+        stored.read_at_exact(&mut sealed, 0)?;
+        handle = Some(stored);
+        let value = Label::of(&key, &version).open(&sealed)?;
         bytes += value.len();
         kvs.push(version.key_value(key, value));
         if bytes >= slices.bytes {
@@ -329,6 +361,23 @@ fn add_values(
         }
     }
     Ok(())
+}
+
+/// A handle on the value at `position`. Moving a `used` handle there costs less than a statement.
+fn stored_value<'c>(
+    connection: &'c Connection,
+    used: Option<Blob<'c>>,
+    position: Position,
+) -> Result<Blob<'c>, StateError> {
+    let opened = match used {
+        Some(mut handle) => handle.reopen(position.0).map(|()| handle),
+        None => connection.blob_open(MAIN_DB, c"history", c"value", position.0, true),
+    };
+    opened.map_err(|error| match error.sqlite_error_code() {
+        // SQLite has only its general code for a missing row, and for one without a blob.
+        Some(ErrorCode::Unknown) => missing(position),
+        _ => error.into(),
+    })
 }
 
 pub(super) fn blob(row: &rusqlite::Row<'_>, column: usize) -> rusqlite::Result<Bytes> {

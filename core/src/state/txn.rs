@@ -17,7 +17,8 @@ use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUn
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
-    Compare, PutRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
+    TxnRequest, TxnResponse,
 };
 
 /// The chosen branch of a transaction, and of each transaction nested in it, in order.
@@ -121,9 +122,8 @@ impl Change<'_, '_> {
             self.add_to_answer(match &response {
                 Response::ResponseRange(response) => response.encoded_len(),
                 Response::ResponsePut(response) => response.encoded_len(),
-                Response::ResponseDeleteRange(response) => response.encoded_len(),
-                // Its parts are counted already.
-                Response::ResponseTxn(_) => 0,
+                // Their parts are counted already.
+                Response::ResponseDeleteRange(_) | Response::ResponseTxn(_) => 0,
             });
             responses.push(ResponseOp {
                 response: Some(response),
@@ -137,26 +137,27 @@ impl Change<'_, '_> {
         })
     }
 
-    fn range(
-        &mut self,
-        request: &crate::proto::etcdserverpb::RangeRequest,
-    ) -> Result<crate::proto::etcdserverpb::RangeResponse, StateError> {
+    fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, StateError> {
         if !self.reads_answer() {
-            return Ok(crate::proto::etcdserverpb::RangeResponse::default());
+            return Ok(RangeResponse::default());
         }
         // The writer sees one state, with its own changes, until it commits.
         let pause = &mut |_| Ok(());
         let mut whole = Slices::whole(pause);
         let view = self.view();
-        range::range(
+        let read = range::range(
             self.keyspace.connection(),
             view,
             request,
             Total::Counted,
             &mut whole,
-        )
-        .map_err(|error| match error {
-            ReadError::State(error) => error,
+        );
+        read.or_else(|error| match error {
+            ReadError::State(error) => Err(error),
+            ReadError::TooLong => {
+                self.give_answer_up();
+                Ok(RangeResponse::default())
+            }
             ReadError::Rejected(rejection) => {
                 unreachable!("the revision was checked before: {rejection}")
             }

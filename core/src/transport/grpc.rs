@@ -10,7 +10,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use futures_util::stream::{self, Stream, StreamExt as _};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as _, Frame};
@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::deadline::within;
 use super::request_budget::{HEAD, RequestMemory, UNCOUNTED_BYTES};
-use super::{Body, Holding, Limits, Request, RequestBody};
+use super::{Body, Holding, Limits, Outgoing, Part, Request, RequestBody};
 use crate::etcd_error::EtcdError;
 use crate::runtime::Runtime;
 
@@ -73,6 +73,39 @@ where
         Ok(message) => respond(message),
         Err(status) => status.into_http(),
     }
+}
+
+/// The one response to a call.
+pub enum Reply<A> {
+    /// It is in memory.
+    Whole(A),
+    /// Each part is made when the client has taken the one before.
+    InParts(BoxStream<'static, Result<Part<A>, Status>>),
+}
+
+/// Like [`unary`], for a response that may be too long to be in memory.
+pub async fn long_unary<R, Q, A, F>(
+    request: Request,
+    limits: &Limits,
+    holding: &Arc<Holding>,
+    call: impl FnOnce(Q) -> F + Send,
+) -> http::Response<Body>
+where
+    R: Runtime,
+    Q: Message + Default,
+    A: Message + 'static,
+    F: Future<Output = Result<Reply<A>, Status>> + Send,
+{
+    let answered = async {
+        let (message, room) = message::<R, Q>(request, limits, holding, |_| Ok(())).await?;
+        let reply = call(message).await?;
+        drop(room);
+        Ok(match reply {
+            Reply::Whole(answer) => respond(limits.answers().encode::<R>(&answer, holding).await?),
+            Reply::InParts(parts) => respond_stream::<R, _>(parts, limits, holding),
+        })
+    };
+    answered.await.unwrap_or_else(Status::into_http)
 }
 
 /// Serves a call with one request message and a stream of responses.
@@ -236,7 +269,7 @@ fn respond(message: Bytes) -> http::Response<Body> {
 }
 
 /// Encodes each response when the client has taken the one before.
-pub(super) fn respond_stream<R: Runtime, A: Message + 'static>(
+pub(super) fn respond_stream<R: Runtime, A: Outgoing + 'static>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
     limits: &Limits,
     holding: &Arc<Holding>,

@@ -11,7 +11,7 @@ use tonic::Status;
 use super::deadline::within;
 use super::grpc::{cut_off, decode, fill, length, next, respond_stream};
 use super::request_budget::{HEAD, UNCOUNTED_BYTES};
-use super::{Body, Holding, Limits, Request, RequestBody};
+use super::{Body, Holding, Limits, Outgoing, Request, RequestBody};
 use crate::runtime::{Instant, Runtime};
 
 /// Serves a call in which both sides send as many messages as they like. `call` gets the requests
@@ -25,7 +25,7 @@ pub fn bidirectional<R, Q, A, S>(
 where
     R: Runtime,
     Q: Message + Default,
-    A: Message + 'static,
+    A: Outgoing + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
 {
     let messages = Messages {

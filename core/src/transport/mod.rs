@@ -18,6 +18,8 @@
 //! | `request_budget.rs` | [`Limits`]: memory of clients' messages |
 //! | `message_budget.rs` | [`MessageBudget`]: memory of members' unfinished messages |
 //! | `response_budget.rs` | memory of responses that clients have not read yet |
+//! | `revocable.rs` | [`handle_forwarded`]: an unread response ends without its connection |
+//! | `outgoing.rs` | what is counted and sent at once: a message, [`Fragmented`] ones, or a [`Part`] of one |
 //! | `body.rs`, `request_body.rs` | [`Body`]: what is sent; [`RequestBody`]: what arrives |
 //! | `deadline.rs` | the `grpc-timeout` header |
 //! | `protocol_sniff.rs` | HTTP/2 or HTTP/1.1, by the first bytes |
@@ -39,10 +41,12 @@ mod hyper_rt;
 mod idle;
 mod message_budget;
 mod messages;
+mod outgoing;
 mod protocol_sniff;
 mod request_body;
 mod request_budget;
 mod response_budget;
+mod revocable;
 mod secure;
 mod server;
 mod session;
@@ -57,8 +61,10 @@ pub(crate) use handler::unknown;
 pub use handler::{Connection, FORWARDED_USER, Handler, ProvenUser, Request, Services};
 pub use message_budget::{BudgetedBody, MessageBudget};
 pub use messages::{Messages, bidirectional};
+pub use outgoing::{Fragmented, Outgoing, Part};
 pub use request_body::RequestBody;
 pub use request_budget::{Bounds, Holding, Limits, UNCOUNTED_BYTES};
+pub use revocable::handle_forwarded;
 pub use secure::{Dial, Plain, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
 pub use uds_authority::PlainLocal;

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::deadline::within;
 use super::response_budget::Answers;
+use super::revocable::Revoker;
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::Runtime;
@@ -62,14 +63,28 @@ pub struct Limits {
 #[derive(Debug, Default)]
 pub struct Holding {
     /// Created with the size of the first limits that apply. Most connections never need it.
-    share: OnceLock<Semaphore>,
+    share: Arc<OnceLock<Semaphore>>,
     cut: Notify,
+    /// The response that ends in place of the connection.
+    response: Option<Revoker>,
 }
 
 impl Holding {
-    /// Ends the connection.
+    /// The same memory, for one call whose response can end alone.
+    pub(super) fn for_call(&self, response: Revoker) -> Self {
+        Self {
+            share: Arc::clone(&self.share),
+            cut: Notify::new(),
+            response: Some(response),
+        }
+    }
+
+    /// Frees the memory of unread responses.
     pub(super) fn cut(&self) {
-        self.cut.notify_one();
+        match &self.response {
+            Some(response) => response.revoke(),
+            None => self.cut.notify_one(),
+        }
     }
 
     /// Completes when the connection has to end, because its client does not read responses and

@@ -3,7 +3,7 @@
 //! Flow control lets a client read as slowly as it likes, and the response stays in memory until
 //! then. All large responses share a budget. Slow readers are left alone while the budget suffices.
 //! When a response waits in vain for memory, the connections with the oldest unread responses are
-//! cut.
+//! cut. Of a spare's connection only their streams are: see `revocable.rs`.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use prost::Message;
+use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use super::Holding;
 use super::deadline::within;
+use super::outgoing::Outgoing;
 use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
@@ -72,33 +72,29 @@ impl Answers {
         self.sent.get()
     }
 
-    /// Encodes the message with its head, for a client behind `connection`.
+    /// Encodes `answer` for a client behind `connection`.
     ///
     /// # Errors
     /// When it is too large for a message, or there is no memory for it for too long.
     pub(super) async fn encode<R: Runtime>(
         self: &Arc<Self>,
-        answer: &impl Message,
+        answer: &impl Outgoing,
         connection: &Arc<Holding>,
     ) -> Result<Bytes, Status> {
-        let length = answer.encoded_len();
-        let Ok(stated) = u32::try_from(length) else {
+        let length = answer.wire_length();
+        if u32::try_from(length).is_err() {
             return Err(Status::resource_exhausted(format!(
                 "grpc: an answer of {length} bytes cannot be sent"
             )));
-        };
-        let room = if length <= UNCOUNTED_BYTES {
+        }
+        let room = if length <= HEAD + UNCOUNTED_BYTES {
             None
         } else {
             Some(self.room::<R>(length, connection).await?)
         };
-        self.sent.add((HEAD + length) as u64);
-        let mut buffer = BytesMut::with_capacity(HEAD + length);
-        buffer.put_u8(0);
-        buffer.put_u32(stated);
-        answer
-            .encode(&mut buffer)
-            .expect("the buffer has the encoded length");
+        self.sent.add(length as u64);
+        let mut buffer = BytesMut::with_capacity(length);
+        answer.write_to(&mut buffer);
         Ok(match room {
             None => buffer.freeze(),
             Some(room) => Bytes::from_owner(Kept { buffer, room }),
@@ -148,13 +144,17 @@ impl Answers {
 
     /// Cuts the connections with the oldest unread responses until `wanted` bytes come free.
     fn cut_who_does_not_read(&self, wanted: usize, now: Instant) {
-        let mut freed = 0;
+        let (mut freed, mut unread) = (0, Vec::new());
         for answer in self.waiting().answers.values() {
             if freed >= wanted || now - answer.since < self.unread {
-                return;
+                break;
             }
             freed += answer.bytes;
-            answer.connection.cut();
+            unread.push(Arc::clone(&answer.connection));
+        }
+        // Not under the lock, which a response takes when it is dropped.
+        for connection in unread {
+            connection.cut();
         }
     }
 }

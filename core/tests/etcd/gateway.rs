@@ -3,7 +3,7 @@
 use quorate::etcd::BarrierError;
 use quorate::runtime::Runtime as _;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::*;
 
@@ -30,7 +30,7 @@ async fn answer(served: &Served, head: &str, body: &[u8]) -> (u16, String) {
     (head[9..12].parse().unwrap(), content.to_owned())
 }
 
-async fn post(served: &Served, path: &str, body: &str) -> (u16, Value) {
+pub(super) async fn post(served: &Served, path: &str, body: &str) -> (u16, Value) {
     // In this version a large answer is not cut into chunks.
     let head = format!("POST {path} HTTP/1.0");
     let (status, content) = answer(served, &head, body.as_bytes()).await;
@@ -84,6 +84,29 @@ async fn events_come_one_to_a_line() {
     }
     assert!(seen.starts_with("HTTP/1.1 200"), "{seen}");
     assert!(seen.contains("{\"result\":{\"header\""), "{seen}");
+}
+
+#[tokio::test]
+async fn each_fragment_has_a_line() {
+    let served = Served::start().await;
+    for _ in 0..2 {
+        let large = PutRequest {
+            value: vec![0; 600_000].into(),
+            ..put("foo", "")
+        };
+        kv(&served).put(large).await.unwrap();
+    }
+    let body = br#"{"create_request":{"key":"Zm9v","start_revision":2,"fragment":true}}"#;
+    let stream = ask(&served, "POST /v3/watch HTTP/1.0", body).await;
+    let (mut lines, mut results) = (BufReader::new(stream).lines(), Vec::new());
+    while results.len() < 3 {
+        let line = lines.next_line().await.unwrap().unwrap();
+        if line.starts_with('{') {
+            results.push(serde_json::from_str::<Value>(&line).unwrap()["result"].take());
+        }
+    }
+    assert_eq!(results[1]["fragment"], true);
+    assert_eq!(results[2]["events"][0]["kv"]["mod_revision"], "3");
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ mod kv;
 mod lease;
 mod local;
 mod lock;
+mod long_range;
 mod node;
 mod pages;
 mod range_stream;

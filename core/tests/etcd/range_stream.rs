@@ -7,7 +7,7 @@ use tonic::Code;
 use super::*;
 
 /// Merges messages as protobuf does: lists are joined, and later values win.
-async fn streamed(kv: &mut Kv, request: RangeRequest) -> (RangeResponse, usize) {
+pub(super) async fn streamed(kv: &mut Kv, request: RangeRequest) -> (RangeResponse, usize) {
     let mut stream = kv.range_stream(request).await.unwrap().into_inner();
     let mut merged = RangeResponse::default();
     let mut pieces = 0;

@@ -1,11 +1,20 @@
-//! Memory is bounded, however much clients write at once.
+//! Memory is bounded, however much clients write or read at once.
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
+use quorate::proto::etcdserverpb::kv_client::KvClient;
+use quorate::proto::etcdserverpb::watch_client::WatchClient;
+use quorate::proto::etcdserverpb::watch_request::RequestUnion;
+use quorate::proto::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+};
+use quorate::transport::LongLived;
 use serde_json::Value;
 
-use super::world::{World, node};
+use super::world::{World, block_on, node};
 use crate::running::quorate;
 
 /// The highest peak that a node of the dev profile may reach, in KiB. The test writes 270 MiB, of
@@ -61,4 +70,80 @@ fn large_writes_of_many_clients_fill_no_memory_and_who_was_away_catches_up() {
         println!("{name}: at most {} MiB", peak >> 10);
         assert!(peak < PEAK_KIB, "{name} took {peak} KiB");
     }
+}
+
+/// A single node `a` with so many values of 1 MiB between the keys `k` and `l`.
+fn with_megabytes(megabytes: usize) -> World {
+    let world = World::cluster(&["a"]);
+    block_on(async {
+        let mut kv = KvClient::new(world.channel("a"));
+        for number in 0..megabytes {
+            let request = PutRequest {
+                key: format!("k{number}").into(),
+                value: vec![1; 1 << 20].into(),
+                ..PutRequest::default()
+            };
+            kv.put(request).await.unwrap();
+        }
+    });
+    world
+}
+
+#[test]
+fn a_range_may_be_larger_than_the_memory_of_its_node() {
+    let world = with_megabytes(250);
+    let mut request = tonic::Request::new(RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..RangeRequest::default()
+    });
+    request.set_timeout(Duration::from_secs(120));
+    let answer = block_on(async {
+        let mut kv = KvClient::new(world.channel("a")).max_decoding_message_size(usize::MAX);
+        kv.range(request).await.unwrap().into_inner()
+    });
+    assert_eq!((answer.count, answer.kvs.len()), (250, 250));
+    let peak = kib(world.process_id("a"), "VmHWM");
+    println!("at most {} MiB", peak >> 10);
+    assert!(peak < PEAK_KIB, "it took {peak} KiB");
+}
+
+#[test]
+fn fragments_that_nobody_reads_count_against_the_budget() {
+    let world = with_megabytes(40);
+    block_on(async {
+        let all = DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            prev_kv: false,
+        };
+        let mut kv = KvClient::new(world.channel("a"));
+        let deleted = kv.delete_range(all).await.unwrap().into_inner();
+        let create = WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                start_revision: deleted.header.unwrap().revision,
+                prev_kv: true,
+                fragment: true,
+                ..WatchCreateRequest::default()
+            })),
+        };
+        let watch = async || {
+            let requests = stream::iter([create.clone()]).chain(stream::pending());
+            let mut request = tonic::Request::new(requests);
+            request.extensions_mut().insert(LongLived);
+            let mut client = WatchClient::new(world.channel("a"));
+            let mut answers = client.watch(request).await.unwrap().into_inner();
+            assert!(answers.message().await.unwrap().unwrap().created);
+            (client, answers)
+        };
+        let (_client, mut unread) = watch().await;
+        assert!(unread.message().await.unwrap().unwrap().fragment);
+        // The budget is too small for both. Which of them ends depends on the age of the first.
+        let (_client, mut second) = watch().await;
+        let is_refused = second.message().await.is_err();
+        let rest: Vec<_> = unread.take(39).collect().await;
+        assert_eq!(is_refused, rest.iter().all(Result::is_ok));
+    });
 }

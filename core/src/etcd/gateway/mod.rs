@@ -121,6 +121,7 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
     let mut texts = Texts {
         body: response.into_body(),
         method,
+        arrived: None,
         text: None,
         has_ended: false,
     };
@@ -205,6 +206,8 @@ fn http_status(code: Code) -> StatusCode {
 struct Texts {
     body: Body,
     method: &'static Method,
+    /// The bytes of the last frame that `text` has not taken.
+    arrived: Option<Bytes>,
     /// The message that is being written.
     text: Option<JsonText>,
     has_ended: bool,
@@ -214,7 +217,7 @@ impl Texts {
     /// The next piece. None at the end of a response that succeeded.
     async fn next_text(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if let Some(text) = &mut self.text {
+            if let Some(text) = self.text.as_mut().filter(|text| !text.needs_part()) {
                 let piece = text.next_piece()?;
                 if text.is_done() {
                     self.text = None;
@@ -224,15 +227,12 @@ impl Texts {
             if self.has_ended {
                 return Ok(None);
             }
+            if let Some(arrived) = self.arrived.take() {
+                self.take(arrived);
+                continue;
+            }
             match self.body.frame().await.transpose()?.map(Frame::into_data) {
-                Some(Ok(message)) => {
-                    let (before, behind) = match self.method.shape {
-                        Shape::Unary => ("", ""),
-                        _ => ("{\"result\":", "}\n"),
-                    };
-                    let kind = self.method.response;
-                    self.text = Some(JsonText::new(&message, kind, before, behind));
-                }
+                Some(Ok(arrived)) => self.take(arrived),
                 Some(Err(frame)) => {
                     self.has_ended = true;
                     let trailers = frame.into_trailers().unwrap_or_default();
@@ -246,7 +246,22 @@ impl Texts {
         }
     }
 
-    /// As above. A response that has begun ends with the error.
+    /// Goes on with the present message, or begins the next one.
+    fn take(&mut self, mut arrived: Bytes) {
+        if let Some(text) = &mut self.text {
+            return text.go_on_with(arrived);
+        }
+        let (before, behind) = match self.method.shape {
+            Shape::Unary => ("", ""),
+            _ => ("{\"result\":", "}\n"),
+        };
+        let kind = self.method.response;
+        self.text = Some(JsonText::new(&mut arrived, kind, before, behind));
+        // Even an empty slice may keep its frame in memory.
+        self.arrived = Some(arrived).filter(|rest| !rest.is_empty());
+    }
+
+    /// Like [`Self::next_text`]. A response that has begun ends with the error.
     async fn next_or_end(&mut self) -> Option<Bytes> {
         match self.next_text().await {
             Ok(piece) => piece,

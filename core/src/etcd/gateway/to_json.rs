@@ -14,18 +14,18 @@ use crate::proto::schema::{Field, Kind, MessageType};
 /// A piece is cut when it has this size. One large value makes a larger one.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The flag and the length before each message.
-const HEAD: usize = 5;
-
 /// Converts a message to JSON piece by piece.
 pub(super) struct JsonText {
+    /// The message, or its present part. A part has whole fields.
     message: Bytes,
+    /// The bytes of the parts that are still to come.
+    missing: usize,
     /// Where the next field begins.
     at: usize,
     /// The message and those in it whose end is not written, the outermost first.
     open: Vec<Open>,
     /// The text before the first piece.
-    before: &'static str,
+    before: String,
     /// The text after the last piece.
     behind: &'static str,
 }
@@ -75,19 +75,23 @@ impl Open {
 }
 
 impl JsonText {
-    /// The text of a framed message, between `before` and `behind`.
+    /// Takes the first message from `framed`, or its beginning. The text stands between `before`
+    /// and `behind`.
     pub(super) fn new(
-        framed: &Bytes,
+        framed: &mut Bytes,
         kind: &'static MessageType,
         before: &'static str,
         behind: &'static str,
     ) -> Self {
-        let message = framed.slice(HEAD.min(framed.len())..);
+        let _is_compressed = framed.try_get_u8();
+        let length = framed.try_get_u32().unwrap_or_default() as usize;
+        let message = framed.split_to(length.min(framed.len()));
         Self {
             open: vec![Open::new(kind, message.len())],
+            missing: length - message.len(),
             message,
             at: 0,
-            before,
+            before: format!("{before}{{"),
             behind,
         }
     }
@@ -97,16 +101,28 @@ impl JsonText {
         self.open.is_empty()
     }
 
+    /// Whether the text cannot go on without the next part of the message.
+    pub(super) fn needs_part(&self) -> bool {
+        self.missing > 0 && self.open.len() == 1 && self.at == self.message.len()
+    }
+
+    /// Takes the next part of the message.
+    pub(super) fn go_on_with(&mut self, part: Bytes) {
+        if let Some(outermost) = self.open.first_mut() {
+            outermost.end = part.len();
+        }
+        self.missing = self.missing.saturating_sub(part.len());
+        (self.message, self.at) = (part, 0);
+    }
+
     /// The next piece.
     ///
     /// # Errors
     /// When the message is damaged, which only a bug can cause.
     pub(super) fn next_piece(&mut self) -> Result<Bytes, Status> {
-        let mut text = std::mem::take(&mut self.before).to_owned();
-        if self.at == 0 {
-            text.push('{');
-        }
+        let mut text = std::mem::take(&mut self.before);
         while text.len() < PIECE_BYTES
+            && !self.needs_part()
             && let Some(open) = self.open.last_mut()
         {
             if self.at < open.end {
@@ -120,6 +136,10 @@ impl JsonText {
             if self.open.is_empty() {
                 text.push_str(self.behind);
             }
+        }
+        if self.needs_part() {
+            // The next part may wait for the memory of this one.
+            self.go_on_with(Bytes::new());
         }
         Ok(text.into())
     }
@@ -210,12 +230,14 @@ mod tests {
     };
     use crate::proto::mvccpb::KeyValue;
     use crate::proto::schema::{METHODS, Method};
+    use crate::transport::Outgoing as _;
 
     /// The text and the number of its pieces.
     fn text(path: &str, message: &impl Message) -> (String, usize) {
         let method = &METHODS[Method::find(path).unwrap()];
-        let framed = [vec![0; HEAD], message.encode_to_vec()].concat();
-        let mut json = JsonText::new(&framed.into(), method.response, "", "\n");
+        let mut framed = bytes::BytesMut::new();
+        message.write_to(&mut framed);
+        let mut json = JsonText::new(&mut framed.freeze(), method.response, "", "\n");
         let (mut text, mut pieces) = (Vec::new(), 0);
         while !json.is_done() {
             text.extend_from_slice(&json.next_piece().unwrap());
