@@ -2,14 +2,15 @@
 //!
 //! gRPC states the length of a message before its content. So the range is read twice, in pieces
 //! and at the same revision: first to measure it, then to send it. The call fails if compaction
-//! removes that revision meanwhile.
+//! removes that revision meanwhile. After a failure of the second read the message is cut short,
+//! and most clients report that instead of the reason.
 
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::backend::Backend;
 use super::convert::read_failed;
@@ -29,8 +30,17 @@ pub(super) async fn reply<B: Backend>(
     backend: Arc<B>,
     mut request: RangeRequest,
 ) -> Result<Reply<RangeResponse>, Status> {
-    let (length, summary) = measure(Arc::clone(&backend), request.clone()).await?;
-    if request.revision <= 0 {
+    let is_current = request.revision <= 0;
+    let (length, summary) = match measure(Arc::clone(&backend), request.clone()).await {
+        // The client has named no revision, so another attempt may succeed.
+        Err(status) if is_current && status.code() == Code::OutOfRange => {
+            return Err(Status::unavailable(
+                "etcdserver: a compaction overtook the read",
+            ));
+        }
+        measured => measured?,
+    };
+    if is_current {
         request.revision = summary.header.as_ref().map_or(0, |header| header.revision);
     }
     // The header of this second read may have another length, so that of the first one is sent.

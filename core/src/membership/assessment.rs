@@ -51,10 +51,10 @@ impl AssessedMember {
         matches!(self.contact, Contact::Lost(_))
     }
 
-    /// Whether it is lost, and has been silent for at least `span`.
+    /// Whether it has been lost for longer than a reboot takes.
     #[must_use]
-    pub fn is_lost_for(&self, span: Duration) -> bool {
-        matches!(self.contact, Contact::Lost(silent) if silent >= span)
+    pub fn is_gone(&self, policy: &Policy) -> bool {
+        matches!(self.contact, Contact::Lost(silent) if silent >= policy.standby_loss)
     }
 
     /// Whether this voter should be replaced as soon as a standby can take its place.

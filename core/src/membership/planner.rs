@@ -20,7 +20,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use super::assessment::{AssessedMember, Assessment, quorum};
 use super::health::{Contact, Health};
@@ -98,23 +97,13 @@ pub fn plan_assessed(assessment: &Assessment, raft: RaftFacts, policy: &Policy) 
 /// The number of members that may ever vote, lost ones included.
 ///
 /// A voter that leaves must not wait for ever for a lost node to take its place. So while one
-/// leaves, standbys and spares that have been lost for long do not count. If the voter is lost
-/// itself, waiting keeps no quorum safer, and they do not count from the moment they are lost.
+/// leaves, standbys and spares that have been lost for long do not count.
 fn possible_voters(assessment: &Assessment, policy: &Policy) -> usize {
-    let patience = assessment
+    let one_leaves = assessment
         .with_role(Role::Voter)
-        .filter(|voter| voter.duty == Duty::Leaving)
-        .map(|voter| {
-            if voter.is_lost() {
-                Duration::ZERO
-            } else {
-                policy.standby_loss
-            }
-        })
-        .min();
-    let is_given_up = |member: &AssessedMember| {
-        !member.role.votes() && patience.is_some_and(|patience| member.is_lost_for(patience))
-    };
+        .any(|voter| voter.duty == Duty::Leaving);
+    let is_given_up =
+        |member: &AssessedMember| one_leaves && !member.role.votes() && member.is_gone(policy);
     assessment
         .members()
         .filter(|member| member.duty == Duty::Any && !is_given_up(member))
@@ -363,7 +352,7 @@ impl<'a> Planner<'a> {
                 .then(|| {
                     standbys.iter().max_by_key(|member| {
                         (
-                            self.is_gone(member),
+                            member.is_gone(self.policy),
                             !member.counts(),
                             crowded(member),
                             member.id,
@@ -384,7 +373,7 @@ impl<'a> Planner<'a> {
         let out = self
             .assessment
             .with_role(Role::Standby)
-            .find(|member| self.is_gone(member))?;
+            .find(|member| member.is_gone(self.policy))?;
         let spare = self.best_spare()?;
         self.change_standbys(
             [(out.id, Role::Spare), (spare.id, Role::Standby)],
@@ -548,10 +537,6 @@ impl<'a> Planner<'a> {
             .filter(|member| member.role.holds_data())
             .map(|member| member.id)
             .collect()
-    }
-
-    fn is_gone(&self, member: &AssessedMember) -> bool {
-        member.is_lost_for(self.policy.standby_loss)
     }
 
     /// Orders voters by how little they help the cluster. Among available voters the leader helps

@@ -135,7 +135,7 @@ pub enum ReadError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// The read would take more memory than [`LONGEST_ANSWER`](super::LONGEST_ANSWER).
-    #[error("the range is too long to be read at once: ask for it with a limit")]
+    #[error("the range is too long to be read at once: ask for fewer keys")]
     TooLong,
     /// A failure of this node.
     #[error(transparent)]

@@ -22,6 +22,7 @@
 //! | `validate` | checks of a request that need no data |
 //! | `space` | commands that free disk space |
 //! | `range`, `scan`, `reader`, `reader_pool`, `held_read` | reads |
+//! | `collected` | the bound on the memory of a read |
 //! | `snapshot_view`, `digest` | the state at one entry, read in pieces; comparing replicas |
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
@@ -49,6 +50,7 @@ mod change;
 mod checksum;
 mod cluster_tables;
 mod cluster_time;
+mod collected;
 mod command;
 mod compact;
 mod counters;

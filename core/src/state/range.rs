@@ -20,6 +20,7 @@ use super::keyspace::KeyVersion;
 use super::scan::{Bounds, Extent, FoundVersion, Scanned, Slices, missing, scan, with_values};
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use crate::proto::mvccpb::KeyValue;
 
 /// The revisions that a read may see.
 #[derive(Clone, Copy, Debug)]
@@ -83,11 +84,9 @@ pub(super) fn range(
     let extent = Extent {
         keep,
         counts: counted.is_none(),
-        narrow: &|found| narrow(request, found),
     };
-    let Scanned {
-        mut found, count, ..
-    } = scan(connection, &bounds, revision, extent, slices)?;
+    let narrow = &|found: &mut _| narrow_versions(request, found);
+    let Scanned { found, count } = scan(connection, &bounds, revision, extent, narrow, slices)?;
     let count = counted.unwrap_or(as_i64(count));
     if request.count_only {
         return Ok(RangeResponse {
@@ -96,19 +95,15 @@ pub(super) fn range(
             ..RangeResponse::default()
         });
     }
-    narrow(request, &mut found);
-    let order = Order::of(request);
-    let mut kvs = if order.by == SortTarget::Value {
-        let mut kvs = with_values(connection, found, revision, slices)?;
-        order.sort(&mut kvs, |a, b| a.value.cmp(&b.value));
-        kvs
-    } else if request.keys_only {
+    let found = found.finish();
+    let mut kvs = if request.keys_only && request.sort_target() != SortTarget::Value {
         found
             .into_iter()
             .map(|found| found.version.key_value(found.key, Bytes::new()))
             .collect()
     } else {
-        with_values(connection, found, revision, slices)?
+        let narrow = &|kvs: &mut _| narrow_values(request, kvs);
+        with_values(connection, found, revision, narrow, slices)?
     };
     let more = request.limit > 0 && as_i64(kvs.len()) > request.limit;
     if more {
@@ -126,13 +121,24 @@ pub(super) fn range(
 }
 
 /// Applies the filters of a request. Applies its order and limit too, unless they need the values.
-fn narrow(request: &RangeRequest, found: &mut Vec<FoundVersion>) {
+fn narrow_versions(request: &RangeRequest, found: &mut Vec<FoundVersion>) {
     found.retain(|found| passes(request, &found.version));
     let order = Order::of(request);
     if order.by != SortTarget::Value {
         order.sort(found, |a, b| order.compare(a, b));
         if request.limit > 0 {
             found.truncate(rows_for_limit(request.limit));
+        }
+    }
+}
+
+/// Applies the order and limit of a request that sorts by value.
+fn narrow_values(request: &RangeRequest, kvs: &mut Vec<KeyValue>) {
+    let order = Order::of(request);
+    if order.by == SortTarget::Value {
+        order.sort(kvs, |a, b| a.value.cmp(&b.value));
+        if request.limit > 0 {
+            kvs.truncate(rows_for_limit(request.limit));
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Finding the versions in a range, and fetching their values.
 //!
-//! Reads beside the writer do both in slices: `range.rs` explains why. Each of the two
-//! fails with [`ReadError::TooLong`] when it has collected more than [`LONGEST_ANSWER`].
+//! Reads beside the writer do both in slices: `range.rs` explains why.
 
 use bytes::Bytes;
 use rusqlite::blob::Blob;
@@ -9,6 +8,7 @@ use rusqlite::{Connection, ErrorCode, MAIN_DB, OptionalExtension};
 
 use super::change::LONGEST_ANSWER;
 use super::checksum::Label;
+use super::collected::{Collected, Narrow};
 use super::error::{ReadError, StateError};
 use super::keyspace::{KeyVersion, version_before};
 use super::position::Position;
@@ -128,13 +128,6 @@ pub(super) struct FoundVersion {
     pub(super) version: KeyVersion,
 }
 
-impl FoundVersion {
-    /// The bytes that it takes in memory.
-    fn weight(&self) -> usize {
-        size_of::<Self>() + self.key.len()
-    }
-}
-
 /// The existing keys of a range after `after`, at most `limit` of them.
 pub(super) fn existing_keys(
     connection: &Connection,
@@ -181,57 +174,42 @@ fn count_few(
 }
 
 /// How much of a range a scan returns.
-#[derive(Clone, Copy)]
-pub(super) struct Extent<'n> {
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
     /// The versions to return, at most.
     pub(super) keep: usize,
     /// Whether the others are looked at too, to count them.
     pub(super) counts: bool,
-    /// Drops versions that cannot be in the answer. It is called when they take too much memory.
-    pub(super) narrow: &'n dyn Fn(&mut Vec<FoundVersion>),
 }
 
 /// The versions in a range at a revision.
-#[derive(Default)]
-pub(super) struct Scanned {
+pub(super) struct Scanned<'n> {
     /// The first versions, as many as wanted.
-    pub(super) found: Vec<FoundVersion>,
+    pub(super) found: Collected<'n, FoundVersion>,
     /// The number of versions that were looked at.
     pub(super) count: usize,
-    /// The bytes that `found` takes in memory.
-    weight: usize,
 }
 
-impl Scanned {
-    fn is_complete(&self, extent: Extent<'_>) -> bool {
+impl Scanned<'_> {
+    fn is_complete(&self, extent: Extent) -> bool {
         !extent.counts && self.found.len() >= extent.keep
-    }
-
-    fn add(&mut self, version: FoundVersion, extent: Extent<'_>) -> Result<(), ReadError> {
-        self.weight += version.weight();
-        self.found.push(version);
-        if self.weight > LONGEST_ANSWER {
-            (extent.narrow)(&mut self.found);
-            self.weight = self.found.iter().map(FoundVersion::weight).sum();
-            // With less room, every few keys would cost a sort.
-            if self.weight > LONGEST_ANSWER / 2 {
-                return Err(ReadError::TooLong);
-            }
-        }
-        Ok(())
     }
 }
 
 /// Finds the versions in a range at a revision.
-pub(super) fn scan(
+pub(super) fn scan<'n>(
     connection: &Connection,
     bounds: &Bounds<'_>,
     revision: i64,
-    extent: Extent<'_>,
+    extent: Extent,
+    narrow: Narrow<'n, FoundVersion>,
     slices: &mut Slices<'_>,
-) -> Result<Scanned, ReadError> {
+) -> Result<Scanned<'n>, ReadError> {
     let bound = Position::after(revision);
-    let mut scanned = Scanned::default();
+    let mut scanned = Scanned {
+        found: Collected::new(|found| found.key.len(), narrow),
+        count: 0,
+    };
     let mut after: Option<Bytes> = None;
     while !scanned.is_complete(extent) {
         if after.is_some() {
@@ -263,8 +241,8 @@ fn add_found(
     after: Option<&[u8]>,
     bound: Position,
     rows: usize,
-    extent: Extent<'_>,
-    scanned: &mut Scanned,
+    extent: Extent,
+    scanned: &mut Scanned<'_>,
 ) -> Result<Option<Bytes>, ReadError> {
     let (condition, ends) = bounds.condition(after);
     let mut statement = connection.prepare_cached(&scan_sql(condition))?;
@@ -278,7 +256,7 @@ fn add_found(
             scanned.count += 1;
             if scanned.found.len() < extent.keep {
                 let key = blob(row, 0)?;
-                scanned.add(FoundVersion { key, version }, extent)?;
+                scanned.found.push(FoundVersion { key, version })?;
             }
         }
         seen += 1;
@@ -323,39 +301,40 @@ pub(super) fn with_values(
     connection: &Connection,
     found: Vec<FoundVersion>,
     revision: i64,
+    narrow: Narrow<'_, KeyValue>,
     slices: &mut Slices<'_>,
 ) -> Result<Vec<KeyValue>, ReadError> {
-    let mut kvs = Vec::with_capacity(found.len());
+    let mut kvs = Collected::new(|kv: &KeyValue| kv.key.len() + kv.value.len(), narrow);
     let mut found = found.into_iter();
-    let mut room = LONGEST_ANSWER;
-    add_values(connection, &mut found, slices, &mut kvs, &mut room)?;
+    add_values(connection, &mut found, slices, &mut kvs)?;
     while found.len() > 0 {
         (slices.pause)(revision)?;
-        add_values(connection, &mut found, slices, &mut kvs, &mut room)?;
+        add_values(connection, &mut found, slices, &mut kvs)?;
     }
-    Ok(kvs)
+    Ok(kvs.finish())
 }
 
-/// Fetches one slice of the values, and takes their memory from the bytes in `room`.
+/// Fetches one slice of the values.
 fn add_values(
     connection: &Connection,
     found: &mut impl Iterator<Item = FoundVersion>,
     slices: &Slices<'_>,
-    kvs: &mut Vec<KeyValue>,
-    room: &mut usize,
+    kvs: &mut Collected<'_, KeyValue>,
 ) -> Result<(), ReadError> {
     let (mut handle, mut sealed) = (None, Vec::new());
     let mut bytes = 0;
     for FoundVersion { key, version } in found.take(slices.rows) {
         let stored = stored_value(connection, handle.take(), version.head)?;
-        let weight = size_of::<KeyValue>() + key.len() + stored.len();
-        *room = room.checked_sub(weight).ok_or(ReadError::TooLong)?;
+        if stored.len() > LONGEST_ANSWER {
+            // Only damage states such a length.
+            return Err(missing(version.head).into());
+        }
         sealed.resize(stored.len(), 0);
         stored.read_at_exact(&mut sealed, 0)?;
         handle = Some(stored);
         let value = Label::of(&key, &version).open(&sealed)?;
         bytes += value.len();
-        kvs.push(version.key_value(key, value));
+        kvs.push(version.key_value(key, value))?;
         if bytes >= slices.bytes {
             break;
         }

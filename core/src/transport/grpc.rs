@@ -277,7 +277,11 @@ pub(super) fn respond_stream<R: Runtime, A: Outgoing + 'static>(
     let (room, connection) = (Arc::clone(limits.answers()), Arc::clone(holding));
     let encoded = answers.then(move |answer| {
         let (room, connection) = (Arc::clone(&room), Arc::clone(&connection));
-        async move { room.encode::<R>(&answer?, &connection).await }
+        async move {
+            let encoded = room.encode::<R>(&answer?, &connection).await;
+            // With this code etcd's clients resume their watches. With another they give them up.
+            encoded.map_err(|status| Status::unavailable(status.message()))
+        }
     });
     let frames = stream::unfold(Some(Box::pin(encoded)), async |encoded| {
         let mut encoded = encoded?;

@@ -63,7 +63,7 @@ enum Turn {
 }
 
 impl Revoker {
-    /// Drops the response if it waits for its client. The client gets an error when it reads again.
+    /// Drops the response if it waits for its client. When that reads again, trailers say why.
     pub(super) fn revoke(&self) {
         // A response that is locked is being read, perhaps by this very task.
         if let Some(unsent) = self.0.upgrade()

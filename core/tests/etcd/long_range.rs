@@ -44,6 +44,14 @@ async fn long_range_is_read_in_pieces_and_arrives_as_one_response() {
         assert_eq!(answer.header.as_ref().unwrap().revision, 171);
         assert!(answer == streamed(&mut kv, request).await.0);
     }
+    let greatest = RangeRequest {
+        sort_order: SortOrder::Descend.into(),
+        sort_target: SortTarget::Value.into(),
+        limit: 1,
+        ..all()
+    };
+    let greatest = kv.range(greatest).await.unwrap().into_inner();
+    assert!(greatest.more && greatest.kvs[0].value == value(169));
     let (_, json) = post(
         &served,
         "/v3/kv/range",

@@ -142,7 +142,8 @@ fn fragments_that_nobody_reads_count_against_the_budget() {
         assert!(unread.message().await.unwrap().unwrap().fragment);
         // The budget is too small for both. Which of them ends depends on the age of the first.
         let (_client, mut second) = watch().await;
-        let is_refused = second.message().await.is_err();
+        let refusal = second.message().await.err().map(|status| status.code());
+        let is_refused = refusal == Some(tonic::Code::Unavailable);
         let rest: Vec<_> = unread.take(39).collect().await;
         assert_eq!(is_refused, rest.iter().all(Result::is_ok));
     });

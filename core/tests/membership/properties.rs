@@ -367,7 +367,7 @@ proptest! {
         pass(&mut world, Duration::from_secs(10));
         let removed = dead[0].get(&ids);
         world.nodes.get_mut(removed).unwrap().facts.duty = Duty::Leaving;
-        pass(&mut world, Duration::from_secs(40));
+        pass(&mut world, Duration::from_secs(80));
         if world.leader.is_some() && survived(&world, &world.with_role(Role::Voter)) >= 0 {
             prop_assert!(!world.nodes.contains_key(removed), "{:?}", world.plan());
         }

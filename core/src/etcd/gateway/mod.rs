@@ -145,7 +145,7 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
     let pieces = futures_util::stream::try_unfold(state, async |(first, mut texts)| {
         let piece = match first {
             Some(first) => Some(first),
-            None => texts.next_or_end().await,
+            None => texts.next_or_end().await?,
         };
         Ok::<_, Status>(piece.map(|piece| (Frame::data(piece), (None, texts))))
     });
@@ -261,15 +261,15 @@ impl Texts {
         self.arrived = Some(arrived).filter(|rest| !rest.is_empty());
     }
 
-    /// Like [`Self::next_text`]. A response that has begun ends with the error.
-    async fn next_or_end(&mut self) -> Option<Bytes> {
+    /// Like [`Self::next_text`]. An error between two messages becomes the last line. One inside a
+    /// message breaks the response off.
+    async fn next_or_end(&mut self) -> Result<Option<Bytes>, Status> {
         match self.next_text().await {
-            Ok(piece) => piece,
-            Err(status) => {
+            Err(status) if self.text.is_none() => {
                 self.has_ended = true;
-                self.text = None;
-                Some(ending(&status))
+                Ok(Some(ending(&status)))
             }
+            piece => piece,
         }
     }
 }
