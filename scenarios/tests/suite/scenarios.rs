@@ -20,9 +20,9 @@ fn seeds(name: &str) -> &'static [u64] {
         "damage" => &[1, 2, 4, 5, 6, 7, 9, 10, 15, 27],
         // The history of 1 has many unknown writes in a row.
         "roles" => &[1, 5, 6, 13],
-        // With 3 a leader is told to stop. With 168 a fault strikes while leadership is
+        // With 3 a leader is told to stop. With 65 a fault strikes while leadership is
         // transferred.
-        "restarts" => &[1, 3, 168],
+        "restarts" => &[1, 3, 65],
         // A watcher has to list again.
         "watches" => &[1, 5],
         // With 82 and 111 a fault strikes when the next leader is chosen.
