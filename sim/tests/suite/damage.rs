@@ -253,10 +253,10 @@ fn refused_image_stays_refused_without_the_node_that_remembers<E: Engine>() {
     });
 }
 
-/// Makes a cluster of two voters and a machine that joins as n3. Answers an image of that machine's
-/// disk from when it was a spare. In the end n3 is a standby.
-fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>) -> Image {
-    let newcomer = HostId::new(3);
+/// Lets the machine in reserve join, which has this number. Answers an image of its disk from when
+/// it was a spare. In the end it is a standby.
+fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16) -> Image {
+    let newcomer = HostId::new(number);
     assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
     let disk = cluster.world().machine(newcomer).disk().clone();
     let there = |file: &str| {
@@ -282,10 +282,11 @@ fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>) -> Image {
     image
 }
 
-/// With the image of a spare, n3 learns that it has another role now. It refuses its next start,
-/// and is replaced.
+/// With the image of a spare, a node learns that it has another role now. It refuses its next
+/// start, and is replaced.
 fn assert_spare_s_image_is_refused<E: Engine>(
     cluster: &mut Cluster<'_, E>,
+    number: u16,
     image: Image,
     path: &str,
 ) {
@@ -294,51 +295,50 @@ fn assert_spare_s_image_is_refused<E: Engine>(
     // The leader counts on the node from its first acknowledgement on.
     let has_received = (0..200).any(|_| {
         cluster.advance(Duration::from_millis(5));
-        cluster.get(3, "after9").is_some()
+        cluster.get(number, "after9").is_some()
     });
     assert!(has_received, "{}", cluster.describe());
-    cluster.world().put_back(HostId::new(3), image);
+    cluster.world().put_back(HostId::new(number), image);
     cluster.advance(Duration::from_secs(5));
     let told = cluster.world().witness().told();
     assert!(told.contains_key(path), "{told:?}");
-    let _ = cluster.node(3).crash().start();
+    let _ = cluster.node(number).crash().start();
     cluster.advance(Duration::from_secs(5));
-    assert_forgetful(cluster, 3);
+    assert_forgetful(cluster, number);
     assert_replaced(cluster, leader);
 }
 
-fn two_and_a_newcomer() -> Options {
+fn with_a_newcomer(nodes: u16) -> Options {
     Options {
         reserve: 1,
-        ..Options::none(2)
+        ..Options::none(nodes)
     }
 }
 
 /// The image is from before the first log, so that the node would start with an empty one. But it
 /// is a voter by now.
 fn voter_with_the_image_of_a_spare_does_not_vote<E: Engine>() {
-    let options = two_and_a_newcomer();
+    let options = with_a_newcomer(2);
     in_cluster::<E, _>(Seed::new(12), options, Keep::Last(60), |cluster| {
-        let image = spare_and_its_image(cluster);
+        let image = spare_and_its_image(cluster, 3);
         let votes = (0..600).any(|_| {
             cluster.advance(Duration::from_millis(100));
             cluster.votes(3)
         });
         assert!(votes, "{}", cluster.describe());
-        assert_spare_s_image_is_refused(cluster, image, "voter found to be without a log");
+        assert_spare_s_image_is_refused(cluster, 3, image, "voter found to be without a log");
     });
 }
 
-/// The node is not a voter yet, but the leader counts on what it has acknowledged, and would never
-/// send that again.
+/// The node is the fourth, so it never votes. But the leader counts on what it has acknowledged,
+/// and would never send that again.
 fn standby_with_the_image_of_a_spare_does_not_start_a_log<E: Engine>() {
-    let options = two_and_a_newcomer();
+    let options = with_a_newcomer(3);
     in_cluster::<E, _>(Seed::new(13), options, Keep::Last(60), |cluster| {
-        let image = spare_and_its_image(cluster);
-        // Shorter than the cluster takes to promote it.
+        let image = spare_and_its_image(cluster, 4);
         cluster.advance(Duration::from_millis(200));
-        assert!(!cluster.votes(3), "{}", cluster.describe());
-        assert_spare_s_image_is_refused(cluster, image, "standby found to be without a log");
+        assert!(!cluster.votes(4), "{}", cluster.describe());
+        assert_spare_s_image_is_refused(cluster, 4, image, "standby found to be without a log");
     });
 }
 

@@ -101,7 +101,11 @@ fn change_leader<E: Engine>(cluster: &mut Cluster<'_, E>) {
     cluster.advance(secs(1));
     let leader = cluster.leader().expect("there is one");
     let heir = 1 + leader % 3;
-    let moved = cluster.transfer_leadership(leader, heir);
+    let moved = cluster.transfer_leadership(leader, heir).or_else(|_| {
+        // A checkpoint may be on its way to the heir.
+        cluster.advance(secs(1) / 10);
+        cluster.transfer_leadership(leader, heir)
+    });
     moved.expect("its log is as long");
     cluster.advance(secs(1));
     assert_eq!(cluster.leader(), Some(heir));
