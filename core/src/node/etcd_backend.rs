@@ -409,7 +409,7 @@ impl<R: Runtime> Backend for EtcdBackend<R> {
     }
 
     async fn move_leader(&self, to: NodeId) -> Result<(), EtcdError> {
-        let moved = self.replica.leadership().move_to(to).await;
+        let moved = self.replica.leadership().move_when_level(to).await;
         moved.map_err(|error| match error {
             TransferError::NotLeader => EtcdError::NotLeader,
             TransferError::NotReady => EtcdError::BadLeaderTransferee,

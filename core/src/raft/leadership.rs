@@ -165,6 +165,19 @@ impl<R: Runtime> Leadership<R> {
         }
     }
 
+    /// Like [`Self::move_to`], and lets a voter that responds catch up for an election timeout.
+    /// Under load none is level with the log, so writes of clients wait until the call ends.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub async fn move_when_level(&self, to: NodeId) -> Result<(), TransferError> {
+        let raft = self.instance.raft().ok_or(TransferError::NotLeader)?;
+        let _pause = self.pause.begin();
+        let level = self.wait_for_heir(&raft, |node| node == to);
+        let _checked_again = timeout::<R, _>(self.timing.election().0, level).await;
+        self.move_to(to).await
+    }
+
     /// Transfers leadership to any voter, as [`Self::transfer_to`] does.
     pub async fn transfer(&self, limit: Duration) -> Option<NodeId> {
         self.transfer_to(|_| true, limit).await

@@ -10,6 +10,7 @@ mod clients;
 mod log_lines;
 mod measure;
 mod memory;
+mod move_leader;
 mod refusals;
 mod unplugged;
 mod unread;
