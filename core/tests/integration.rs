@@ -7,7 +7,7 @@
 //! * `cluster`, `recovery`, `restore` and `operator` whole nodes in this process
 //! * `processes` and `members` the program itself, as processes
 //!
-//! `dialling`, `filming`, `nodes`, `running` and `scripting` are what they share.
+//! `dialling`, `filming`, `nodes`, `ports`, `running` and `scripting` are what they share.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -24,6 +24,7 @@ mod membership;
 mod metrics;
 mod nodes;
 mod operator;
+mod ports;
 mod processes;
 mod recovery;
 mod restore;

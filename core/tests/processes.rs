@@ -8,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::running::{Process, eventually, free_ports, quorate};
+use crate::ports::free_ports;
+use crate::running::{Process, eventually, quorate};
 use quorate::ids::ClusterId;
 use quorate::join::{JoinLine, Token};
 use quorate::membership::Address;

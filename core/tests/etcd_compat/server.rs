@@ -1,6 +1,5 @@
 //! Servers as processes.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -72,8 +71,8 @@ impl Drop for Server {
     }
 }
 
-/// An address that was free a moment ago. etcd cannot choose one itself.
+/// A free address. etcd cannot choose one itself.
 pub(crate) fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    let [port] = crate::ports::free_ports();
+    format!("127.0.0.1:{port}")
 }

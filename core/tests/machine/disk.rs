@@ -17,7 +17,8 @@ use quorate::proto::etcdserverpb::{
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::process::{Kv, Node, channel, eventually, free_ports, get, put, quorate};
+use crate::ports::free_ports;
+use crate::process::{Kv, Node, channel, eventually, get, put, quorate};
 
 /// Exit code when the data directory does not allow a start.
 const DATA_DIRECTORY: i32 = 3;

@@ -15,6 +15,8 @@
 
 mod disk;
 mod names;
+#[path = "../ports/mod.rs"]
+mod ports;
 mod process;
 
 use std::process::{Command, ExitCode, Stdio};

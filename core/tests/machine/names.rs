@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Kv, Node, channel, eventually, free_ports, get, put, quorate};
+use crate::ports::free_ports;
+use crate::process::{Kv, Node, channel, eventually, get, put, quorate};
 
 const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 

@@ -1,7 +1,6 @@
 //! The shipped binary as a process, and a client of it.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -57,12 +56,6 @@ impl Node {
 
 pub(crate) fn quorate() -> Command {
     Command::new(env!("CARGO_BIN_EXE_quorate"))
-}
-
-pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
-    let ports: [TcpListener; N] =
-        std::array::from_fn(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap());
-    ports.map(|port| port.local_addr().unwrap().port())
 }
 
 /// A client of the node that serves at this port.

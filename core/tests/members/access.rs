@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::REFUSED;
 use super::clients;
 use super::world::{World, channel, node};
-use crate::running::{eventually, free_ports};
+use crate::ports::free_ports;
+use crate::running::eventually;
 
 #[test]
 fn plain_text_gets_nowhere_at_the_peers_port() {

@@ -14,7 +14,8 @@ use serde_json::Value;
 
 use super::world::{Said, World, node};
 use super::{NO_QUORUM, REFUSED, UNREACHABLE, USAGE};
-use crate::running::{eventually, free_ports, quorate};
+use crate::ports::free_ports;
+use crate::running::{eventually, quorate};
 
 #[test]
 fn one_token_admits_one_machine() {

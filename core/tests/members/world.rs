@@ -13,7 +13,8 @@ use quorate::transport::{Channel, ChannelOptions, PlainDial};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::running::{Process, eventually, free_ports, quorate};
+use crate::ports::free_ports;
+use crate::running::{Process, eventually, quorate};
 
 /// Far longer than any step takes on an idle machine.
 const BOUND: Duration = Duration::from_secs(90);
@@ -149,8 +150,26 @@ impl World {
         let command = self.command(name, arguments);
         self.spawn(name, command);
         eventually("commands reach the node", || {
+            self.assert_runs(name);
             self.ask(name, &["status"]).code != Some(4)
         });
+    }
+
+    /// Fails with the node's log if its process has ended.
+    fn assert_runs(&mut self, name: &str) {
+        let process = self
+            .nodes
+            .get_mut(name)
+            .and_then(|node| node.process.as_mut());
+        let ended = process.expect("it was started").0.try_wait();
+        if let Some(status) = ended.expect("the process is ours") {
+            panic!("{name} has ended with {status}:\n{}", self.log(name));
+        }
+    }
+
+    /// The node's log since its last start.
+    pub(crate) fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name).with_extension("log")).expect("a log")
     }
 
     pub(crate) fn spawn(&mut self, name: &str, mut command: Command) {
@@ -185,9 +204,8 @@ impl World {
 
     /// The number of lines with all these words in the node's log since its last start.
     pub(crate) fn logged(&self, name: &str, words: &[&str]) -> usize {
-        let log = fs::read_to_string(self.path(name).with_extension("log")).expect("a log");
         let holds = |line: &&str| words.iter().all(|word| line.contains(word));
-        log.lines().filter(holds).count()
+        self.log(name).lines().filter(holds).count()
     }
 
     /// Makes `name` join through `member`.

@@ -1,6 +1,5 @@
 //! Whole nodes in the process of the test: their configuration, and waiting for them.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,10 +9,12 @@ use quorate::raft::config::Timing;
 use quorate::runtime::Runtime as _;
 use quorate::runtime::tokio::TokioRuntime;
 
-/// Configures a node on loopback, at a port that was free a moment ago.
+use crate::ports::free_ports;
+
+/// Configures a node on loopback.
 pub(crate) fn config(data_dir: PathBuf, name: &str) -> NodeConfig {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let peer = listener.local_addr().unwrap().to_string();
+    let [port] = free_ports();
+    let peer = format!("127.0.0.1:{port}");
     NodeConfig {
         data_dir,
         name: name.to_owned(),
