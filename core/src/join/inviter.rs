@@ -27,6 +27,9 @@ use crate::tls::{NodeSubject, PublicKey, request};
 /// Why a leader cannot issue a certificate.
 const NO_SIGNING_KEY: &str = "no signing key here yet; see `quorate status` if this lasts";
 
+/// Why a leader without a quorum neither admits nor refuses.
+pub(super) const UNDECIDED: &str = "the cluster did not decide in time";
+
 /// How long a joiner waits before it asks again, when the member cannot decide yet.
 const PAUSE_MS: u64 = 500;
 pub(super) const LONGEST_NAME: usize = 63;
@@ -90,6 +93,23 @@ pub enum Effect {
     Reply(Box<SubmitReply>),
 }
 
+impl Effect {
+    /// Whether this is a refusal that a newer state could turn into an admission.
+    #[must_use]
+    pub fn is_refusal_by_state(&self) -> bool {
+        let Self::Reply(reply) = self else {
+            return false;
+        };
+        let Some(Outcome::Refused(refused)) = &reply.outcome else {
+            return false;
+        };
+        matches!(
+            refused.why(),
+            Refusal::TokenUnknown | Refusal::TokenUsed | Refusal::TokenExpired | Refusal::NameTaken
+        )
+    }
+}
+
 /// One request being decided.
 #[derive(Debug)]
 pub struct Inviter {
@@ -130,7 +150,7 @@ impl Inviter {
                 let (why, text) = words(&rejection);
                 Effect::Reply(refused(why, text))
             }
-            Proposal::Undecided => Effect::Reply(try_again("the cluster did not decide in time")),
+            Proposal::Undecided => Effect::Reply(try_again(UNDECIDED)),
         }
     }
 

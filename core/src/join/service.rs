@@ -12,7 +12,9 @@ use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 use super::clock_skew::Gap;
-use super::inviter::{Effect, Facts, Inviter, LONGEST_NAME, Leadership, Proposal, try_again};
+use super::inviter::{
+    Effect, Facts, Inviter, LONGEST_NAME, Leadership, Proposal, UNDECIDED, try_again,
+};
 use super::token::TokenId;
 use crate::ids::NodeId;
 use crate::membership::Signer;
@@ -50,10 +52,30 @@ pub struct Known {
     pub signer: Signer,
 }
 
+impl Known {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            view: &self.view,
+            lost: &self.lost,
+            token: self.token.as_ref(),
+            highest: self.highest,
+            created: self.created,
+            now: self.now,
+            feature_level: self.feature_level,
+            leadership: self.leadership,
+            signer: self.signer,
+        }
+    }
+}
+
 /// The node behind the service.
 pub trait Host: Send + Sync + 'static {
     /// Looks up the present facts, and the token of this id.
     fn look_up(&self, token: TokenId) -> impl Future<Output = Known> + Send;
+
+    /// Waits until this node has applied everything that was committed before the call. Returns
+    /// false when no quorum confirms that in time.
+    fn catch_up(&self) -> impl Future<Output = bool> + Send;
 
     /// Proposes an admission and waits until it is applied here.
     fn propose(&self, admission: MemberAdmit) -> impl Future<Output = Proposal> + Send;
@@ -75,9 +97,7 @@ pub trait Host: Send + Sync + 'static {
 
 /// Decides a request, here or at the leader.
 pub async fn decide<H: Host>(host: &H, request: SubmitRequest, exporter: Exporter) -> SubmitReply {
-    let token =
-        PublicKey::from_slice(&request.token_key).map_or(TokenId([0; 8]), |key| TokenId::of(&key));
-    let known = host.look_up(token).await;
+    let known = host.look_up(token_of(&request)).await;
     if known.leadership == Leadership::Elsewhere {
         let relayed = RelayedSubmit {
             request: Some(request),
@@ -99,10 +119,32 @@ pub async fn decide_relayed<H: Host>(host: &H, relayed: RelayedSubmit) -> Submit
     else {
         return *try_again("the request was damaged on its way to the leader");
     };
-    let token =
-        PublicKey::from_slice(&request.token_key).map_or(TokenId([0; 8]), |key| TokenId::of(&key));
-    let known = host.look_up(token).await;
+    let known = host.look_up(token_of(&request)).await;
     decide_here(host, &request, &exporter, &known).await
+}
+
+fn token_of(request: &SubmitRequest) -> TokenId {
+    PublicKey::from_slice(&request.token_key).map_or(TokenId([0; 8]), |key| TokenId::of(&key))
+}
+
+/// Checks a request. A refusal is final, so it is never made from a stale state: a new leader may
+/// not have applied the token yet, or the admission that used it up. An admission needs no such
+/// care, because the state machine judges it again.
+async fn begin<H: Host>(
+    host: &H,
+    request: &SubmitRequest,
+    exporter: &Exporter,
+    known: &Known,
+) -> (Option<Inviter>, Effect) {
+    let begun = Inviter::begin(request, exporter, &known.facts());
+    if !begun.1.is_refusal_by_state() {
+        return begun;
+    }
+    if !host.catch_up().await {
+        return (None, Effect::Reply(try_again(UNDECIDED)));
+    }
+    let known = host.look_up(token_of(request)).await;
+    Inviter::begin(request, exporter, &known.facts())
 }
 
 async fn decide_here<H: Host>(
@@ -111,18 +153,7 @@ async fn decide_here<H: Host>(
     exporter: &Exporter,
     known: &Known,
 ) -> SubmitReply {
-    let facts = Facts {
-        view: &known.view,
-        lost: &known.lost,
-        token: known.token.as_ref(),
-        highest: known.highest,
-        created: known.created,
-        now: known.now,
-        feature_level: known.feature_level,
-        leadership: known.leadership,
-        signer: known.signer,
-    };
-    let (inviter, mut effect) = Inviter::begin(request, exporter, &facts);
+    let (inviter, mut effect) = begin(host, request, exporter, known).await;
     loop {
         effect = match (effect, &inviter) {
             (Effect::Reply(reply), _) => {

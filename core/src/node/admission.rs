@@ -214,8 +214,13 @@ pub(super) async fn propose<R: Runtime>(
 impl<R: Runtime> Host for Admission<R> {
     async fn look_up(&self, token: TokenId) -> Known {
         let leads = self.node.replica.leads();
-        let highest = self.node.members.learn();
-        let tokens = self.tokens().unwrap_or_default();
+        // Tokens come first, so that the view has every member that has used one of them. Otherwise
+        // a node that asks again would be refused for its own admission.
+        let tokens = self.tokens();
+        let highest = self.node.members.read();
+        // A state that cannot be read must not pass for one without the token.
+        let leads = leads && tokens.is_ok() && highest.is_ok();
+        let (tokens, highest) = (tokens.unwrap_or_default(), highest.unwrap_or_default());
         let now = if leads {
             self.clocks.now().await
         } else {
@@ -235,6 +240,13 @@ impl<R: Runtime> Host for Admission<R> {
                 Leadership::Elsewhere
             },
             signer: self.signing_key.signer(),
+        }
+    }
+
+    async fn catch_up(&self) -> bool {
+        match self.node.replica.read_index() {
+            Some(read_index) => read_index.pass().await.is_ok(),
+            None => false,
         }
     }
 

@@ -45,6 +45,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 struct Leader {
     founded: Founded,
     state: Mutex<(MemberView, Option<store::Token>)>,
+    /// A token that is committed and not applied yet.
+    unapplied: Mutex<Option<store::Token>>,
 }
 
 impl Host for Leader {
@@ -61,6 +63,13 @@ impl Host for Leader {
             leadership: Leadership::Here,
             signer: Signer::Held,
         }
+    }
+
+    async fn catch_up(&self) -> bool {
+        if let Some(token) = self.unapplied.lock().unwrap().take() {
+            self.state.lock().unwrap().1 = Some(token);
+        }
+        true
     }
 
     async fn propose(&self, admission: store::MemberAdmit) -> Proposal {
@@ -140,6 +149,7 @@ pub(super) async fn cluster() -> Cluster {
     let leader = Arc::new(Leader {
         founded,
         state: Mutex::new((view, Some(stored))),
+        unapplied: Mutex::default(),
     });
     let service = JoinServer::new(JoinService::new(Arc::clone(&leader)))
         .max_decoding_message_size(JOIN_MESSAGE_BYTES);
@@ -268,6 +278,17 @@ async fn a_refused_machine_keeps_nothing() {
     );
     assert_eq!(files.found().unwrap(), Found::Nothing);
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_new_leader_applies_its_log_before_it_refuses_a_token() {
+    let cluster = cluster().await;
+    let token = cluster.leader.state.lock().unwrap().1.take();
+    *cluster.leader.unapplied.lock().unwrap() = token;
+    let directory = tempfile::tempdir().unwrap();
+    let files = files(directory.path());
+    let joined = join::<World>(line(&cluster), wish("b"), &files, PATIENCE).await;
+    joined.unwrap();
 }
 
 #[tokio::test]
