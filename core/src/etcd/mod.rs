@@ -103,6 +103,7 @@ const BOUNDS: Bounds = Bounds {
     receive: Duration::from_secs(30),
     answers: 64 * 1024 * 1024,
     patience: Duration::from_secs(3),
+    stalled: Duration::from_secs(1),
     unread: Duration::from_secs(10),
 };
 

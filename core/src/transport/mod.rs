@@ -12,12 +12,14 @@
 //! | `session.rs` | the life of one connection |
 //! | `write_buffer.rs` | sends the frames of several requests in one system call |
 //! | `idle.rs` | idle detection |
+//! | `tracked.rs` | what a response keeps and counts until it is sent |
 //! | `handler.rs` | [`Handler`]: answers requests; [`Services`]: the same for tonic's generated servers |
 //! | `grpc.rs` | [`grpc::unary`]: one request message, one response, without tonic's buffers |
 //! | `messages.rs` | [`bidirectional`]: both sides send streams of messages |
 //! | `request_budget.rs` | [`Limits`]: memory of clients' messages |
 //! | `message_budget.rs` | [`MessageBudget`]: memory of members' unfinished messages |
 //! | `response_budget.rs` | memory of responses that clients have not read yet |
+//! | `response_ledger.rs` | which response gets that memory, and which client loses it |
 //! | `revocable.rs` | [`handle_forwarded`]: an unread response ends without its connection |
 //! | `outgoing.rs` | what is counted and sent at once: a message, [`Fragmented`] ones, or a [`Part`] of one |
 //! | `body.rs`, `request_body.rs` | [`Body`]: what is sent; [`RequestBody`]: what arrives |
@@ -46,12 +48,14 @@ mod protocol_sniff;
 mod request_body;
 mod request_budget;
 mod response_budget;
+mod response_ledger;
 mod revocable;
 mod secure;
 mod server;
 mod session;
 #[cfg(test)]
 mod tests;
+mod tracked;
 mod uds_authority;
 mod write_buffer;
 

@@ -8,6 +8,7 @@
 //! for ever. So one message at a time, the one that waits longest, may exceed the budget. The
 //! others are rejected when they have waited too long.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,10 +41,13 @@ pub struct Bounds {
     /// How long a request message may take to arrive.
     pub receive: Duration,
     /// The most bytes of all large responses together, until their clients have read them. A larger
-    /// one may pass when it is alone.
+    /// one may pass when it is alone. Clients that need little have a quarter more.
     pub answers: usize,
-    /// How long a large message waits for memory before it is rejected.
+    /// How long a large request waits for memory before it is rejected. A response waits for
+    /// `unread` more.
     pub patience: Duration,
+    /// How long a client may read nothing while others wait for the memory of its responses.
+    pub stalled: Duration,
     /// How long a client may take to read a response while others wait for the memory.
     pub unread: Duration,
 }
@@ -67,15 +71,19 @@ pub struct Holding {
     cut: Notify,
     /// The response that ends in place of the connection.
     response: Option<Revoker>,
+    /// The bytes of its large responses that have memory or wait for it.
+    pub(super) responses: AtomicUsize,
+    /// The bytes of large responses that the client has read.
+    pub(super) read_bytes: Counter,
 }
 
 impl Holding {
-    /// The same memory, for one call whose response can end alone.
+    /// For one call whose response can end alone. Its request shares the memory of the connection.
     pub(super) fn for_call(&self, response: Revoker) -> Self {
         Self {
             share: Arc::clone(&self.share),
-            cut: Notify::new(),
             response: Some(response),
+            ..Self::default()
         }
     }
 

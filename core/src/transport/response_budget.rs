@@ -2,67 +2,45 @@
 //!
 //! Flow control lets a client read as slowly as it likes, and the response stays in memory until
 //! then. All large responses share a budget. Slow readers are left alone while the budget suffices.
-//! When a response waits in vain for memory, the connections with the oldest unread responses are
-//! cut. Of a spare's connection only their streams are: see `revocable.rs`.
+//! When a response waits for memory, the [`Ledger`] names the connections to cut. Of a spare's
+//! connection only single streams are cut: see `revocable.rs`.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use super::Holding;
 use super::deadline::within;
 use super::outgoing::Outgoing;
 use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
+use super::response_ledger::{Ledger, STALLED_SWEEPS, Ticket, Turn};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::{Instant, Runtime};
 
-/// Responses without memory may take this many times the budget: they were read from the state
-/// while there was room.
-const ROOMLESS: usize = 4;
-
 /// Bytes of responses, over all connections.
 #[derive(Debug)]
 pub(super) struct Answers {
-    total: usize,
-    patience: Duration,
-    unread: Duration,
-    bytes: Arc<Semaphore>,
-    /// Bytes of responses that wait for the budget. They are in memory too, not yet encoded.
-    roomless: AtomicUsize,
-    waiting: Mutex<Waiting>,
+    ledger: Mutex<Ledger>,
+    /// The time between two sweeps of the ledger.
+    interval: Duration,
+    last_sweep: Mutex<Option<Instant>>,
+    /// A response waits for this many intervals. By then the slowest reader before it is cut.
+    patience: u32,
     sent: Counter,
-}
-
-/// The responses in memory, oldest first.
-#[derive(Debug, Default)]
-struct Waiting {
-    answers: BTreeMap<u64, Answer>,
-    number: u64,
-}
-
-#[derive(Debug)]
-struct Answer {
-    since: Instant,
-    bytes: usize,
-    connection: Arc<Holding>,
 }
 
 impl Answers {
     pub(super) fn new(bounds: &Bounds) -> Self {
+        let interval = bounds.stalled / STALLED_SWEEPS;
+        let intervals = |time: Duration| time.div_duration_f64(interval) as u32;
         Self {
-            total: bounds.answers,
-            patience: bounds.patience,
-            unread: bounds.unread,
-            bytes: Arc::new(Semaphore::new(bounds.answers)),
-            roomless: AtomicUsize::new(0),
-            waiting: Mutex::default(),
+            ledger: Mutex::new(Ledger::new(bounds.answers, intervals(bounds.unread))),
+            interval,
+            last_sweep: Mutex::default(),
+            patience: intervals(bounds.unread + bounds.patience),
             sent: Counter::default(),
         }
     }
@@ -75,7 +53,8 @@ impl Answers {
     /// Encodes `answer` for a client behind `connection`.
     ///
     /// # Errors
-    /// When it is too large for a message, or there is no memory for it for too long.
+    /// When it is too large for a message, too many responses wait for memory, or there is none for
+    /// too long.
     pub(super) async fn encode<R: Runtime>(
         self: &Arc<Self>,
         answer: &impl Outgoing,
@@ -106,93 +85,56 @@ impl Answers {
         self: &Arc<Self>,
         length: usize,
         connection: &Arc<Holding>,
-    ) -> Result<ResponseMemory, Status> {
-        let bytes = length.min(self.total);
-        let permits = u32::try_from(bytes).expect("the budget is megabytes");
-        let _queued = Queued::new(&self.roomless, bytes, self.total * ROOMLESS)?;
-        let mut taking = pin!(Arc::clone(&self.bytes).acquire_many_owned(permits));
-        let half = Some(self.patience / 2);
-        let permit = match within::<R, _>(half, taking.as_mut()).await {
-            Ok(permit) => permit,
-            Err(_elapsed) => {
-                self.cut_who_does_not_read(bytes, R::now());
-                within::<R, _>(half, taking)
-                    .await
-                    .map_err(|_elapsed| EtcdError::TooManyRequests)?
-            }
-        };
-        let mut waiting = self.waiting();
-        waiting.number += 1;
-        let number = waiting.number;
-        let answer = Answer {
-            since: R::now(),
-            bytes,
-            connection: Arc::clone(connection),
-        };
-        waiting.answers.insert(number, answer);
-        drop(waiting);
-        Ok(ResponseMemory {
-            _permit: permit.expect("the semaphore is never closed"),
-            number,
-            answers: Arc::clone(self),
-        })
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Cuts the connections with the oldest unread responses until `wanted` bytes come free.
-    fn cut_who_does_not_read(&self, wanted: usize, now: Instant) {
-        let (mut freed, mut unread) = (0, Vec::new());
-        for answer in self.waiting().answers.values() {
-            if freed >= wanted || now - answer.since < self.unread {
-                break;
-            }
-            freed += answer.bytes;
-            unread.push(Arc::clone(&answer.connection));
+    ) -> Result<ResponseMemory, EtcdError> {
+        let (ticket, turn) = self.ledger().enter(length, connection);
+        // Made before the wait, so that a dropped future leaves the queue.
+        let answers = Arc::clone(self);
+        let memory = ResponseMemory { ticket, answers };
+        if let Some(turn) = turn {
+            self.wait::<R>(turn).await?;
         }
-        // Not under the lock, which a response takes when it is dropped.
-        for connection in unread {
+        Ok(memory)
+    }
+
+    /// Waits for memory. The waiting responses drive the sweeps, so an idle node makes none.
+    async fn wait<R: Runtime>(&self, mut turn: Turn) -> Result<(), EtcdError> {
+        for _ in 0..self.patience {
+            match within::<R, _>(Some(self.interval), &mut turn).await {
+                Ok(turn) => return turn.map_err(|_dropped| EtcdError::TooManyRequests),
+                Err(_elapsed) => self.sweep_if_due(R::now()),
+            }
+        }
+        Err(EtcdError::TooManyRequests)
+    }
+
+    fn sweep_if_due(&self, now: Instant) {
+        let last = self.last_sweep.lock();
+        let mut last = last.unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|last| now.since(last) < self.interval) {
+            return;
+        }
+        *last = Some(now);
+        let overdue = self.ledger().sweep();
+        // Not under the ledger's lock, which a response takes when it is dropped.
+        for connection in overdue {
             connection.cut();
         }
     }
-}
 
-/// Bytes of a response that waits for the budget.
-struct Queued<'a> {
-    roomless: &'a AtomicUsize,
-    bytes: usize,
-}
-
-impl<'a> Queued<'a> {
-    /// One response may always wait. Further ones may while all of them take no more than `most`.
-    fn new(roomless: &'a AtomicUsize, bytes: usize, most: usize) -> Result<Self, EtcdError> {
-        let before = roomless.fetch_add(bytes, Ordering::Relaxed);
-        let queued = Self { roomless, bytes };
-        if before > 0 && before + bytes > most {
-            return Err(EtcdError::TooManyRequests);
-        }
-        Ok(queued)
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Queued<'_> {
-    fn drop(&mut self) {
-        self.roomless.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-/// Memory for one response, returned when this is dropped.
+/// Memory for one response, or its place in the queue. It is returned when this is dropped.
 struct ResponseMemory {
-    _permit: OwnedSemaphorePermit,
-    number: u64,
+    ticket: Ticket,
     answers: Arc<Answers>,
 }
 
 impl Drop for ResponseMemory {
     fn drop(&mut self) {
-        self.answers.waiting().answers.remove(&self.number);
+        self.answers.ledger().leave(self.ticket);
     }
 }
 
@@ -207,24 +149,5 @@ struct Kept {
 impl AsRef<[u8]> for Kept {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn few_answers_wait_for_room() {
-        let roomless = AtomicUsize::new(0);
-        let queue = |bytes| Queued::new(&roomless, bytes, 100);
-        let large = queue(100).expect("one always may");
-        assert!(queue(1).is_err(), "with the other one that is too much");
-        drop(large);
-        let waiting = [queue(40), queue(60)];
-        assert!(waiting.iter().all(Result::is_ok));
-        assert!(queue(1).is_err());
-        drop(waiting);
-        assert_eq!(roomless.load(Ordering::Relaxed), 0);
     }
 }

@@ -13,7 +13,7 @@ use http_body::{Frame, SizeHint};
 use tonic::Status;
 
 use super::grpc::ended;
-use super::{Body, Connection, Handler, Request, UNCOUNTED_BYTES};
+use super::{Body, Connection, Handler, Holding, Request, UNCOUNTED_BYTES};
 
 /// Answers a request on a connection that many clients share.
 pub async fn handle_forwarded<P: Clone, H: Handler<P>>(
@@ -21,12 +21,14 @@ pub async fn handle_forwarded<P: Clone, H: Handler<P>>(
     connection: &Connection<P>,
     request: Request,
 ) -> http::Response<Body> {
-    let revocable = Revocable::default();
-    let revoker = Revoker(Arc::downgrade(&revocable.0));
+    let unsent = Arc::default();
+    let revoker = Revoker(Arc::downgrade(&unsent));
+    let holding = Arc::new(connection.holding.for_call(revoker));
     let call = Connection {
-        holding: Arc::new(connection.holding.for_call(revoker)),
+        holding: Arc::clone(&holding),
         ..connection.clone()
     };
+    let revocable = Revocable { unsent, holding };
     let response = handler.handle(Arc::new(call), request).await;
     response.map(|body| {
         revocable.unsent().body = body;
@@ -35,8 +37,10 @@ pub async fn handle_forwarded<P: Clone, H: Handler<P>>(
 }
 
 /// The body that hyper polls.
-#[derive(Default)]
-struct Revocable(Arc<Mutex<Unsent>>);
+struct Revocable {
+    unsent: Arc<Mutex<Unsent>>,
+    holding: Arc<Holding>,
+}
 
 /// Ends one response.
 #[derive(Debug)]
@@ -80,7 +84,7 @@ impl Revoker {
 
 impl Revocable {
     fn unsent(&self) -> MutexGuard<'_, Unsent> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unsent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -111,6 +115,7 @@ impl http_body::Body for Revocable {
             unsent.rest = rest.slice(length..);
         }
         unsent.turn = Turn::Client;
+        self.holding.read_bytes.add(length as u64);
         Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(
             &rest[..length],
         )))))

@@ -20,9 +20,10 @@ use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use super::hyper_rt::{InlineExecutor, RuntimeTimer};
-use super::idle::{IdleTracker, Tracked};
+use super::idle::IdleTracker;
 use super::protocol_sniff::{self, Protocol, Replayed};
 use super::server::Server;
+use super::tracked::Tracked;
 use super::write_buffer::{Gathered, Sending};
 use super::{
     Body, Connection, Handler, Http1, OWN_SERVICES, Request, RequestBody, Secure, ServerOptions,
@@ -220,6 +221,7 @@ where
         let request: Request = request.map(RequestBody::from);
         let limit = deadline::from_headers(request.headers());
         let in_use = self.activity.begin();
+        let connection = Arc::clone(&self.connection.holding);
         let slots = if request.uri().path().starts_with(OWN_SERVICES) {
             &self.own_request_slots
         } else {
@@ -239,7 +241,12 @@ where
                 None => Status::from(EtcdError::TooManyRequests).into_http(),
             };
             let slot = slot.ok().flatten().map(Arc::new);
-            Ok(response.map(|body| Tracked { body, in_use, slot }))
+            Ok(response.map(|body| Tracked {
+                body,
+                in_use,
+                slot,
+                connection,
+            }))
         }
     }
 

@@ -140,11 +140,10 @@ fn fragments_that_nobody_reads_count_against_the_budget() {
         };
         let (_client, mut unread) = watch().await;
         assert!(unread.message().await.unwrap().unwrap().fragment);
-        // The budget is too small for both. Which of them ends depends on the age of the first.
+        // The budget is too small for both, so the one that does not read is cut.
         let (_client, mut second) = watch().await;
-        let refusal = second.message().await.err().map(|status| status.code());
-        let is_refused = refusal == Some(tonic::Code::Unavailable);
+        assert!(second.message().await.unwrap().unwrap().fragment);
         let rest: Vec<_> = unread.take(39).collect().await;
-        assert_eq!(is_refused, rest.iter().all(Result::is_ok));
+        assert!(rest.iter().any(Result::is_err));
     });
 }

@@ -1,5 +1,8 @@
-//! Clients of a spare that open many streams, or never read them. Other clients must not notice.
+//! Clients that open many streams, or never read them. Other clients must not notice.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::watch_client::WatchClient;
@@ -67,38 +70,52 @@ fn watches_that_nobody_reads_silence_no_other_client() {
     });
 }
 
-#[test]
-fn unread_watches_that_fill_the_member_s_memory_end_alone() {
+/// A client of `node` leaves 200 MiB of events unread. Others get every response, of any size.
+fn fill_the_memory_of_responses(node: &str) {
     let world = with_spare();
     block_on(async {
-        let mut quiet = watch(world.channel("b"), "quiet", 1).await;
-        let _unread = watch(world.channel("b"), "key", 200).await;
-        put(world.channel("a"), 1 << 20).await.unwrap();
-        let mut kv = KvClient::new(world.channel("b"));
-        let large = RangeRequest {
-            key: "key".into(),
-            ..RangeRequest::default()
-        };
-        // The memory is full at first. After ten seconds the member takes it back.
-        let mut refusals = 0;
-        for attempt in 0.. {
-            assert!(attempt < 1_000 && refusals < 20, "{refusals} refusals");
-            match kv.range(large.clone()).await {
-                Ok(_) if refusals > 0 => break,
-                Ok(_) => {}
-                Err(refused) => {
-                    assert_eq!(refused.message(), "etcdserver: too many requests");
-                    refusals += 1;
-                }
-            }
-        }
-        let news = PutRequest {
-            key: "quiet".into(),
+        let mut quiet = watch(world.channel(node), "quiet", 1).await;
+        let unread = watch(world.channel(node), "key", 200).await;
+        let mut kv = KvClient::new(world.channel(node)).max_decoding_message_size(usize::MAX);
+        let put_at = |key: &str, bytes| PutRequest {
+            key: key.to_owned().into(),
+            value: vec![1; bytes].into(),
             ..PutRequest::default()
         };
-        kv.put(news).await.unwrap();
+        for key in ["key1", "key2", "key3", "key"] {
+            kv.put(put_at(key, 1 << 20)).await.unwrap();
+        }
+        for (range_end, keys) in [("", 1), ("kez", 4)].repeat(5) {
+            let mut request = Request::new(RangeRequest {
+                key: "key".into(),
+                range_end: range_end.into(),
+                ..RangeRequest::default()
+            });
+            request.set_timeout(Duration::from_secs(60));
+            let answer = kv.range(request).await.unwrap().into_inner();
+            assert_eq!(answer.kvs.len(), keys);
+        }
+        kv.put(put_at("quiet", 1 << 20)).await.unwrap();
         assert_eq!(quiet[0].message().await.unwrap().unwrap().events.len(), 1);
+        let read_late = unread
+            .into_iter()
+            .map(async |mut answers| answers.message().await);
+        let ended = join_all(read_late).await;
+        assert!(
+            ended.iter().any(Result::is_err),
+            "the memory was never full"
+        );
     });
+}
+
+#[test]
+fn unread_watches_that_fill_a_member_s_memory_end_alone() {
+    fill_the_memory_of_responses("a");
+}
+
+#[test]
+fn unread_watches_at_a_spare_that_fill_a_member_s_memory_end_alone() {
+    fill_the_memory_of_responses("b");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Hostile requests and connections.
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 
@@ -293,30 +294,26 @@ async fn ask_and_not_read(
 
 #[tokio::test]
 async fn answers_that_are_not_read_have_a_budget() {
-    let hasty = Bounds {
-        patience: Duration::from_millis(200),
-        ..UNHURRIED
-    };
-    let server = TestServer::start_bounded(hasty).await;
+    let server = TestServer::start_bounded(UNHURRIED).await;
     let unread = [
         ask_and_not_read(&server, &[7; 99_000]).await,
         ask_and_not_read(&server, &[7; 99_000]).await,
     ];
-    let channel = channel(&server);
-    let status = echo(&channel, &[7; 9_000]).await.unwrap_err();
+    // Eight such answers may wait.
+    let large = || {
+        let channel = channel(&server);
+        in_background(async move { echo(&channel, &[7; 99_000]).await })
+    };
+    let mut calls: FuturesUnordered<_> = std::iter::repeat_with(large).take(9).collect();
+    let status = in_time(calls.next()).await.unwrap().unwrap().unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "etcdserver: too many requests");
-    assert_eq!(echo(&channel, &[7; 4_000]).await.unwrap(), vec![7; 4_000]);
-    for (response, connection) in unread {
-        drop(response);
-        drop(connection);
+    let modest = in_time(echo(&channel(&server), &[7; 6_000])).await;
+    assert_eq!(modest.unwrap(), vec![7; 6_000]);
+    drop(unread);
+    while let Some(answer) = in_time(calls.next()).await {
+        assert_eq!(answer.unwrap().unwrap(), vec![7; 99_000]);
     }
-    for _ in 0..1_000 {
-        if echo(&channel, &[7; 99_000]).await.is_ok() {
-            return;
-        }
-    }
-    panic!("no room although nothing is unread");
 }
 
 #[tokio::test]
@@ -347,8 +344,7 @@ async fn answer_takes_its_turn_until_it_is_read() {
 #[tokio::test]
 async fn connection_that_does_not_read_is_cut_when_others_need_the_room() {
     let strict = Bounds {
-        patience: Duration::from_secs(2),
-        unread: Duration::ZERO,
+        stalled: Duration::from_millis(100),
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(strict).await;
@@ -359,6 +355,21 @@ async fn connection_that_does_not_read_is_cut_when_others_need_the_room() {
     let _ = in_time(cut).await.unwrap();
     let body = in_time(second.into_body().collect()).await.unwrap();
     assert!(body.to_bytes().len() > 99_000);
+}
+
+#[tokio::test]
+async fn bytes_count_as_read_when_they_leave_and_not_when_hyper_takes_them() {
+    let connection = Arc::<Holding>::default();
+    let mut body = tracked::Tracked {
+        body: Body::page(vec![7; 99_000]),
+        in_use: Arc::<idle::IdleTracker>::default().begin(),
+        slot: None,
+        connection: Arc::clone(&connection),
+    };
+    let frame = body.frame().await.unwrap().unwrap();
+    let mut unsent = frame.into_data().ok().unwrap();
+    bytes::Buf::advance(&mut unsent, 1_000);
+    assert_eq!(connection.read_bytes.get(), 1_000);
 }
 
 #[tokio::test]

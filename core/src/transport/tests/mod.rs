@@ -39,6 +39,7 @@ const BOUNDS: Bounds = Bounds {
     receive: Duration::from_millis(200),
     answers: 200_000,
     patience: Duration::from_secs(20),
+    stalled: Duration::from_secs(600),
     unread: Duration::from_secs(600),
 };
 

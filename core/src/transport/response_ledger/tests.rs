@@ -1,0 +1,118 @@
+//! The ledger's rules, with a budget of 3,200 bytes. The reserve has 800, and a modest client 100.
+
+use proptest::prelude::*;
+use tokio::sync::oneshot::error::TryRecvError;
+
+use super::*;
+
+const BUDGET: usize = 3_200;
+const UNREAD_SWEEPS: u32 = 40;
+
+fn ledger() -> Ledger {
+    Ledger::new(BUDGET, UNREAD_SWEEPS)
+}
+
+#[track_caller]
+fn holds(ledger: &mut Ledger, length: usize, client: &Arc<Holding>) -> Ticket {
+    let (ticket, turn) = ledger.enter(length, client);
+    assert!(turn.is_none(), "it has to wait");
+    ticket
+}
+
+#[track_caller]
+fn waits(ledger: &mut Ledger, length: usize, client: &Arc<Holding>) -> Turn {
+    ledger.enter(length, client).1.expect("it has to wait")
+}
+
+/// Sweeps until a client is cut. Returns the number of sweeps, and the clients.
+fn sweeps_to_a_cut(ledger: &mut Ledger, mut between: impl FnMut()) -> (u32, Vec<Arc<Holding>>) {
+    let sweeps = (1..100).map(|sweeps| {
+        between();
+        (sweeps, ledger.sweep())
+    });
+    let mut cuts = sweeps.filter(|(_, cut)| !cut.is_empty());
+    cuts.next().expect("somebody is cut")
+}
+
+#[test]
+fn modest_client_does_not_wait_for_a_greedy_one() {
+    let (mut ledger, greedy) = (ledger(), Arc::default());
+    holds(&mut ledger, 2 * BUDGET, &greedy);
+    let _turn = waits(&mut ledger, 10, &greedy);
+    for _ in 0..MODEST_CLIENTS {
+        holds(&mut ledger, 100, &Arc::default());
+    }
+    let _turn = waits(&mut ledger, 1, &Arc::default());
+}
+
+#[test]
+fn client_with_the_fewest_bytes_goes_first_and_the_newest_among_equals() {
+    let (mut ledger, greedy) = (ledger(), Arc::default());
+    let first = holds(&mut ledger, 1_000, &greedy);
+    holds(&mut ledger, 2_200, &greedy);
+    let mut turns =
+        [Arc::default(), Arc::default(), greedy].map(|client| waits(&mut ledger, 1_000, &client));
+    ledger.leave(first);
+    let served = turns.each_mut().map(|turn| turn.try_recv().is_ok());
+    assert_eq!(served, [false, true, false]);
+}
+
+#[test]
+fn full_queue_drops_a_response_of_the_greediest_client() {
+    let (mut ledger, greedy) = (ledger(), Arc::default());
+    holds(&mut ledger, BUDGET, &greedy);
+    let mut turns = [BUDGET; WAITING_BUDGETS].map(|length| waits(&mut ledger, length, &greedy));
+    let mut other = waits(&mut ledger, BUDGET, &Arc::default());
+    assert_eq!(other.try_recv(), Err(TryRecvError::Empty));
+    let dropped = |turn: &mut Turn| turn.try_recv() == Err(TryRecvError::Closed);
+    assert_eq!(turns.each_mut().map(dropped), [false, false, false, true]);
+}
+
+#[test]
+fn client_that_reads_nothing_is_cut_and_an_older_one_that_reads_is_not() {
+    let mut ledger = ledger();
+    let [reading, stalled, later]: [Arc<Holding>; 3] = Default::default();
+    for client in [&reading, &stalled, &later] {
+        holds(&mut ledger, 1_000, client);
+    }
+    let _turn = waits(&mut ledger, 1_000, &Arc::default());
+    let (sweeps, cut) = sweeps_to_a_cut(&mut ledger, || reading.read_bytes.increment());
+    assert_eq!((sweeps, cut.len()), (STALLED_SWEEPS, 1));
+    assert!(Arc::ptr_eq(&cut[0], &stalled));
+}
+
+#[test]
+fn client_that_reads_too_slowly_is_cut_later() {
+    let (mut ledger, slow) = (ledger(), Arc::<Holding>::default());
+    holds(&mut ledger, BUDGET, &slow);
+    let _turn = waits(&mut ledger, 1_000, &Arc::default());
+    let (sweeps, _) = sweeps_to_a_cut(&mut ledger, || slow.read_bytes.increment());
+    assert_eq!(sweeps, UNREAD_SWEEPS + 1);
+}
+
+proptest! {
+    #[test]
+    fn bounds_hold_and_everything_comes_back(
+        steps in prop::collection::vec((0..4usize, prop_oneof![1..100usize, 1..4_000usize], any::<bool>()), 0..200),
+    ) {
+        let mut ledger = ledger();
+        let clients: [Arc<Holding>; 4] = Default::default();
+        let mut tickets = Vec::new();
+        for (client, length, leaves) in steps {
+            tickets.push(ledger.enter(length, &clients[client]).0);
+            if leaves {
+                ledger.leave(tickets.swap_remove(length % tickets.len()));
+            }
+            prop_assert!(ledger.common_bytes <= BUDGET);
+            prop_assert!(ledger.reserve_bytes <= BUDGET / RESERVE_PART);
+            prop_assert!(ledger.waiting_bytes <= BUDGET * WAITING_BUDGETS);
+            let mut head = ledger.waiting.iter().take(1);
+            prop_assert!(head.all(|(ticket, head)| ledger.pool_for(*ticket, head.claim.bytes).is_none()));
+        }
+        for ticket in tickets {
+            ledger.leave(ticket);
+        }
+        prop_assert_eq!(ledger.common_bytes + ledger.reserve_bytes + ledger.waiting_bytes, 0);
+        prop_assert!(clients.iter().all(|client| client.responses.load(Ordering::Relaxed) == 0));
+    }
+}
