@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::backend::Backend;
 use super::convert::{fill, read_failed, rejected};
+use super::range_stream::check_order;
 use super::{long_range, read_txn};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
@@ -40,7 +41,7 @@ pub(super) async fn range<B: Backend>(
             fill(&backend, &mut response.header);
             Ok(Reply::Whole(response))
         }
-        Err(ReadError::TooLong) if long_range::serves(&request) => {
+        Err(ReadError::TooLong) if check_order(&request).is_ok() => {
             // In a box, so that the future of a usual range stays small.
             Box::pin(long_range::reply(Arc::new(backend), request)).await
         }

@@ -14,17 +14,11 @@ use tonic::{Code, Status};
 
 use super::backend::Backend;
 use super::convert::read_failed;
-use super::range_stream::{check_order, pieces};
-use crate::proto::etcdserverpb::range_request::SortTarget;
+use super::range_stream::pieces;
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::state::ReadError;
 use crate::transport::Part;
 use crate::transport::grpc::Reply;
-
-/// Whether the request asks for its keys as they are stored: in their order, and unfiltered.
-pub(super) fn serves(request: &RangeRequest) -> bool {
-    request.sort_target() == SortTarget::Key && check_order(request).is_ok()
-}
 
 pub(super) async fn reply<B: Backend>(
     backend: Arc<B>,

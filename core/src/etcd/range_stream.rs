@@ -70,9 +70,9 @@ pub(super) fn pieces<B: Backend>(
 /// Only keys in table order can be sent as they are read. Clients react to this error with a plain
 /// range.
 pub(super) fn check_order(request: &RangeRequest) -> Result<(), Status> {
-    let by_key_upwards = request.sort_order() == SortOrder::None
-        || (request.sort_order() == SortOrder::Ascend && request.sort_target() == SortTarget::Key);
-    if !by_key_upwards {
+    // Without an order, any other target means ascending. etcd takes such a request, sorts each
+    // piece, and so loses and repeats keys.
+    if request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend {
         return Err(Status::unimplemented(NO_ORDER));
     }
     let filters = [

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
 use tonic::{Code, Status};
@@ -75,10 +76,13 @@ async fn pass_on<R: Runtime>(
                 let has_deadline = request.headers().contains_key(deadline::HEADER);
                 let answer = member.call(request).await;
                 let answer = answer.map_err(|status| in_etcd_s_words(status, has_deadline))?;
+                let kind = answer.headers().get(CONTENT_TYPE);
+                let is_json = kind.is_some_and(|kind| kind == "application/json");
                 return Ok(answer.map(|body| {
                     let passed = Passed {
                         body: Some(body),
                         has_deadline,
+                        is_json,
                         _slot: slot,
                     };
                     Body::from(tonic::body::Body::new(passed))
@@ -107,6 +111,8 @@ fn in_etcd_s_words(status: Status, has_deadline: bool) -> Status {
 struct Passed<R: Runtime> {
     body: Option<ChannelBody<R>>,
     has_deadline: bool,
+    /// Clients of the JSON API read no trailers. They would take the part for the whole.
+    is_json: bool,
     _slot: Slot,
 }
 
@@ -123,10 +129,14 @@ impl<R: Runtime> http_body::Body for Passed<R> {
         };
         let frame = ready!(Pin::new(body).poll_frame(context));
         Poll::Ready(frame.map(|frame| {
-            frame.or_else(|status| {
+            let frame = frame.or_else(|status| {
                 self.body = None;
                 ended(&in_etcd_s_words(status, self.has_deadline))
-            })
+            })?;
+            let trailers = frame.trailers_ref().filter(|_| self.is_json);
+            trailers
+                .and_then(Status::from_header_map)
+                .map_or(Ok(frame), Err)
         }))
     }
 
@@ -224,14 +234,16 @@ mod tests {
             request: Request,
         ) -> http::Response<Body> {
             self.calls.fetch_add(1, Ordering::SeqCst);
-            if request.uri().path() == "/head" {
+            let path = request.uri().path();
+            if let Some(kind) = path.strip_prefix("/head/") {
                 let gate = Arc::clone(&self.gate);
                 let never = futures_util::stream::once(async move {
                     gate.notified().await;
                     Ok::<_, Status>(Frame::data(Bytes::from_static(b"late")))
                 });
                 let body = http_body_util::StreamBody::new(never);
-                return http::Response::new(tonic::body::Body::new(body).into());
+                let head = http::Response::builder().header(CONTENT_TYPE, kind);
+                return head.body(tonic::body::Body::new(body).into()).unwrap();
             }
             self.gate.notified().await;
             http::Response::new(Body::page("an answer"))
@@ -398,7 +410,7 @@ mod tests {
     #[tokio::test]
     async fn answer_that_breaks_off_says_why() {
         let (member, data, _spare, client) = chain().await;
-        let answer = call(&client, "/head", None).await.unwrap();
+        let answer = call(&client, "/head/application/grpc", None).await.unwrap();
         assert_eq!(member.calls.load(Ordering::SeqCst), 1);
         cut(data).await;
         let body = answer.into_body().collect().await.unwrap();
@@ -407,6 +419,14 @@ mod tests {
             said(body.trailers().unwrap()),
             (Code::Unavailable, text.to_owned())
         );
+    }
+
+    #[tokio::test]
+    async fn json_that_breaks_off_does_not_seem_complete() {
+        let (_member, data, _spare, client) = chain().await;
+        let answer = call(&client, "/head/application/json", None).await.unwrap();
+        cut(data).await;
+        assert!(answer.into_body().collect().await.is_err());
     }
 
     #[test]

@@ -209,7 +209,11 @@ async fn other_orders_are_asked_for_in_one_piece() {
         min_mod_revision: 5,
         ..get("key")
     };
-    for request in [descending, by_version, filtered] {
+    let without_order = RangeRequest {
+        sort_target: 1,
+        ..get("key")
+    };
+    for request in [descending, by_version, without_order, filtered] {
         assert_eq!(
             kv.range_stream(request).await.unwrap_err().code(),
             Code::Unimplemented

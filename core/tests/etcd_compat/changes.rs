@@ -95,6 +95,47 @@ pub(crate) async fn compare(pair: &mut Pair, seed: u8) -> Result<(), Failed> {
     pair.check_coverage(&kinds, 5)
 }
 
+/// Lets a lease with keys expire after some random steps. Watchers see the same deletions in one
+/// revision, and the lease is gone in the same way.
+pub(crate) async fn expire(pair: &mut Pair, seed: u8) -> Result<(), Failed> {
+    const KEYS: [&str; 3] = ["expires/c", "expires/a", "expires/b"];
+    let mut clients = Clients::connect(pair).await?;
+    for step in draw(&step(), seed, STEPS / 10) {
+        clients.take(pair, step).await?;
+    }
+    let id = 99;
+    send(pair, Lease::Grant(LeaseGrantRequest { id, ttl: 10 })).await?;
+    for key in KEYS {
+        let put = PutRequest {
+            key: key.into(),
+            lease: id,
+            ..PutRequest::default()
+        };
+        kv::send(pair, kv::Request::Put(put))
+            .await?
+            .map_err(|(_, text)| text)?;
+    }
+    clients.settle(pair).await?;
+    let [etcd, ours] = &mut clients.whole;
+    let expected = etcd.events(0, KEYS.len()).await?;
+    let found = ours.events(0, KEYS.len()).await?;
+    if expected != found {
+        return Err(pair.differs(&"expiry", &short(&expected), &short(&found)));
+    }
+    clients.history.extend(expected);
+    pair.catch_up().await?;
+    let asked = LeaseTimeToLiveRequest { id, keys: true };
+    for request in [
+        Lease::TimeToLive(asked),
+        Lease::Renew(id),
+        Lease::Revoke(id),
+        Lease::List,
+    ] {
+        send(pair, request).await?;
+    }
+    clients.settle(pair).await
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         50 => write().prop_map(Step::Write),

@@ -48,6 +48,8 @@ mod local;
 mod moving;
 mod operators;
 mod pair;
+#[path = "../ports/mod.rs"]
+mod ports;
 mod queues;
 #[path = "../running/mod.rs"]
 mod running;
@@ -91,6 +93,11 @@ const PROGRAMS: [(&str, Program); 6] = [
     }),
 ];
 
+/// Needs a whole node, because the API over a bare state has no clock for leases.
+const EXPIRIES: (&str, Program) = ("expiries", |pair, seed| {
+    Box::pin(changes::expire(pair, seed))
+});
+
 /// The seeds with which each program runs against the API, the binary and a cluster.
 const SEEDS: [(Ours, &[u8]); 3] = [
     (Ours::Api, &[1, 2, 3, 4]),
@@ -110,8 +117,9 @@ fn main() -> ExitCode {
         ),
     }
     let mut trials = Vec::new();
-    for (name, program) in PROGRAMS {
-        for (ours, seed) in SEEDS
+    let programs = PROGRAMS.map(|program| (program, &SEEDS[..]));
+    for ((name, program), seeds) in programs.into_iter().chain([(EXPIRIES, &SEEDS[1..])]) {
+        for (ours, seed) in seeds
             .iter()
             .flat_map(|(ours, seeds)| seeds.iter().map(|seed| (*ours, *seed)))
         {
