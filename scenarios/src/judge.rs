@@ -35,8 +35,9 @@ pub struct Evidence {
     pub may_be_stuck: bool,
     /// When the disturbance was over, in the time of the history.
     pub calm_since: Duration,
-    /// The power cuts at named points of core, by their beginnings and in the time of the history.
-    pub point_outages: Vec<Range<Duration>>,
+    /// When most nodes were [absent](quorate_sim::world::Absence), in order and in the time of the
+    /// history.
+    pub without_quorum: Vec<Range<Duration>>,
     /// The state of each node on a line, if the cluster did not converge.
     pub standing: String,
     /// The result of the watchers, if there were any and the cluster converged.
@@ -196,7 +197,7 @@ mod tests {
             stuck: None,
             may_be_stuck: false,
             calm_since: Duration::ZERO,
-            point_outages: Vec::new(),
+            without_quorum: Vec::new(),
             standing: String::new(),
             watched: None,
             fired: [("crash".to_owned(), 1)].into(),

@@ -36,6 +36,7 @@ use crate::disturb::Disturbed;
 use crate::engine::EngineName;
 use crate::judge::{Evidence, counts, judge, words};
 use crate::scenario::Scenario;
+use crate::serving::without_quorum;
 use crate::watching::{self, Follower, Watched};
 use crate::workload::Span;
 
@@ -248,13 +249,14 @@ fn live<E: Engine>(
         .as_ref()
         .is_some_and(|reason| is_legitimate(reason, &atlas, &able));
     let stuck = stuck.map(|reason| format!("after the heal: {reason}"));
-    let point_outages = (cluster.world().point_outages().iter())
+    let without_quorum = without_quorum(cluster.world().absences(), nodes.len())
+        .into_iter()
         .map(|outage| outage.start.saturating_sub(asked)..outage.end.saturating_sub(asked))
         .collect();
     let mut evidence = Evidence {
         may_be_stuck,
         calm_since,
-        point_outages,
+        without_quorum,
         watched,
         ..evidence(&mut cluster, history, stuck)
     };
@@ -297,7 +299,7 @@ fn evidence<E: Engine>(
         stuck,
         may_be_stuck: false,
         calm_since: Duration::ZERO,
-        point_outages: Vec::new(),
+        without_quorum: Vec::new(),
         standing: standing.unwrap_or_default(),
         watched: None,
         fired: fired

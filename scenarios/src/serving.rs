@@ -1,10 +1,12 @@
 //! Whether the cluster went on taking writes while it was disturbed.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::History;
+use quorate_sim::world::Absence;
 
 use crate::judge::{Evidence, converges};
 
@@ -18,18 +20,18 @@ const AGAIN_WITHIN: Duration = Duration::from_secs(5);
 /// without a client's successful write.
 ///
 /// A scenario's own faults leave a quorum. A power cut at a named point comes on top of them and
-/// may take it, so the time until the power is back does not count.
+/// may take it. Only the time without a quorum is excused.
 #[must_use]
 pub fn goes_on_writing(evidence: &Evidence) -> Report {
     let converged = converges(evidence);
     let Ok(history) = &evidence.history else {
         return converged;
     };
-    let outages = &evidence.point_outages;
+    let outages = &evidence.without_quorum;
     match longest_pause(history, evidence.calm_since, outages) {
         (from, until)
             if converged.verdict == Verdict::Pass
-                && with_power(from, until, outages) > AGAIN_WITHIN =>
+                && with_quorum(from, until, outages) > AGAIN_WITHIN =>
         {
             Report::fail(format!(
                 "no write succeeded between {from:?} and {until:?}, which is longer than {AGAIN_WITHIN:?}"
@@ -37,6 +39,21 @@ pub fn goes_on_writing(evidence: &Evidence) -> Report {
         }
         _ => converged,
     }
+}
+
+/// The times in which no majority of so many `nodes` was present, in order.
+pub(crate) fn without_quorum(absences: &[Absence], nodes: usize) -> Vec<Range<Duration>> {
+    let ends = |absence: &Absence| [absence.during.start, absence.during.end];
+    let moments = Vec::from_iter(BTreeSet::from_iter(absences.iter().flat_map(ends)));
+    let lacks_quorum = |span: &Range<Duration>| {
+        let absent = absences
+            .iter()
+            .filter(|away| away.during.contains(&span.start));
+        let absent: BTreeSet<_> = absent.map(|absence| absence.host).collect();
+        2 * absent.len() >= nodes
+    };
+    let spans = moments.windows(2).map(|pair| pair[0]..pair[1]);
+    spans.filter(lacks_quorum).collect()
 }
 
 /// The longest time before `end` in which no write succeeded.
@@ -56,12 +73,12 @@ fn longest_pause(
     moments.sort_unstable();
     let pauses = moments.windows(2).map(|pair| (pair[0], pair[1]));
     pauses
-        .max_by_key(|(from, until)| with_power(*from, *until, outages))
+        .max_by_key(|(from, until)| with_quorum(*from, *until, outages))
         .unwrap_or_default()
 }
 
 /// The time between two moments that lies in none of the `outages`, which are sorted by beginning.
-fn with_power(mut from: Duration, until: Duration, outages: &[Range<Duration>]) -> Duration {
+fn with_quorum(mut from: Duration, until: Duration, outages: &[Range<Duration>]) -> Duration {
     let mut time = Duration::ZERO;
     for outage in outages {
         time += outage.start.min(until).saturating_sub(from);
@@ -73,6 +90,7 @@ fn with_power(mut from: Duration, until: Duration, outages: &[Range<Duration>]) 
 #[cfg(test)]
 mod tests {
     use quorate_jepsen_style::history::read::read;
+    use quorate_sim::host::HostId;
 
     use super::*;
 
@@ -105,11 +123,24 @@ mod tests {
     }
 
     #[test]
+    fn quorum_is_lost_only_while_most_nodes_are_absent() {
+        let secs = Duration::from_secs;
+        let absences = [(1, 0, 9), (1, 1, 3), (2, 4, 6), (3, 8, 12)];
+        let absences = absences.map(|(host, from, until)| Absence {
+            host: HostId::new(host),
+            during: secs(from)..secs(until),
+        });
+        let lost = [secs(4)..secs(6), secs(8)..secs(9)];
+        assert_eq!(without_quorum(&absences, 3), lost);
+        assert_eq!(without_quorum(&absences, 5), []);
+    }
+
+    #[test]
     fn outages_count_once_and_only_inside_a_pause() {
         let secs = Duration::from_secs;
         let outages = [(0, 1), (4, 7), (5, 6), (6, 8), (9, 12), (20, 22)];
         let outages = outages.map(|(from, until)| secs(from)..secs(until));
-        assert_eq!(with_power(secs(2), secs(10), &outages), secs(3));
-        assert_eq!(with_power(secs(13), secs(19), &outages), secs(6));
+        assert_eq!(with_quorum(secs(2), secs(10), &outages), secs(3));
+        assert_eq!(with_quorum(secs(13), secs(19), &outages), secs(6));
     }
 }

@@ -1,10 +1,13 @@
 //! Every scenario over both engines, from a few seeds.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_reports::Verdict;
-use quorate_scenarios::{EngineName, catalog, run};
+use quorate_scenarios::{EngineName, Faults, Scenario, catalog, run};
 use quorate_sim::determinism::same;
+use quorate_sim::faults::Kind;
+use quorate_sim::host::HostId;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
@@ -168,6 +171,37 @@ scenarios![
     leases_swarm,
     locks_swarm
 ];
+
+/// A machine joins while two of three voters are down. They return only after the scenario has
+/// waited for the join, and then the cluster converges.
+#[test]
+fn change_of_members_that_does_not_end_in_time_fails_the_run() {
+    let scenario = Scenario {
+        reserve: 1,
+        faults: Faults::Of {
+            kinds: &[Kind::Join],
+            every: Duration::from_secs(1),
+            lasts: Duration::from_secs(1),
+        },
+        disturb: |cluster, time| {
+            for number in [2, 3] {
+                let _ = cluster.world().kill(HostId::new(number));
+            }
+            cluster.run_faults(time);
+            cluster.finish_changes();
+            cluster.heal();
+            Vec::new()
+        },
+        ..*catalog::find("smoke").expect("it is in the catalog")
+    };
+    let report = run(&scenario, Seed::new(1), EngineName::Madsim, Keep::Last(1)).report;
+    assert_eq!(report.verdict, Verdict::Fail, "{}", report.reason);
+    assert!(
+        report.reason.contains("has not joined"),
+        "{}",
+        report.reason
+    );
+}
 
 /// Together these have crashes, cuts, changes of members, replaced machines, disks that lie, and
 /// swarms.

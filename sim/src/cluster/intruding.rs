@@ -133,6 +133,7 @@ impl<E: Engine> Cluster<'_, E> {
             let others = self.nodes.iter().copied().filter(|host| *host != alone);
             let (_, rules) = self.world.cut(groups(&[vec![alone], others.collect()]));
             self.world.later(apart, Later::Mend(rules));
+            self.world.note_absence(alone, apart);
             self.intruders.apart_until = now + apart;
         }
         self.intruders.liars += 1;

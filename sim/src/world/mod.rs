@@ -9,7 +9,7 @@ mod simulated;
 
 use std::time::Duration;
 
-pub use self::simulated::{Answer, Program, SimulatedWorld, simulate};
+pub use self::simulated::{Absence, Answer, Program, SimulatedWorld, simulate};
 
 use crate::clock::{ClockTrouble, ClockTroubleId};
 use crate::disk::{CrashMode, Trouble, TroubleId};

@@ -8,10 +8,12 @@ use futures_util::stream;
 use quorate::proto::etcdserverpb::watch_client::WatchClient;
 use quorate::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate::proto::mvccpb::Event;
 use quorate::transport::LongLived;
 use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
+use quorate_sim::net::{Rule, groups};
 use quorate_sim::options::Options;
 use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
@@ -91,41 +93,71 @@ fn quiet_watch_is_told_its_progress<E: Engine>() {
     });
 }
 
-/// A voter and a spare are cut off from the others, and not from their clients. A watch that misses
-/// a change and stays silent is worse than one that ends.
+/// The ways in which `host` may lose touch with `others`, each with its name.
+fn cuts(host: HostId, others: &[HostId]) -> [(&'static str, Vec<Rule>); 4] {
+    [
+        ("both ways", groups(&[vec![host], others.to_vec()])),
+        ("outbound", vec![Rule::one_way(&[host], others)]),
+        ("inbound", vec![Rule::one_way(others, &[host])]),
+        ("one link", groups(&[vec![host], vec![others[0]]])),
+    ]
+}
+
+/// Whether a watch has told of `key`, or has ended.
+fn is_told(told: &Told, key: &str) -> bool {
+    let is_it = |event: &Event| event.kv.as_ref().is_some_and(|kv| kv.key == key.as_bytes());
+    let told = told.lock().expect("no panic");
+    told.iter().any(|answer| match answer {
+        Ok(answer) => answer.events.iter().any(is_it),
+        Err(_) => true,
+    })
+}
+
+/// The leader, a follower and a spare are cut off in every way, and not from their clients. A watch
+/// that misses a change and stays silent is worse than one that ends.
 fn watches_of_nodes_that_were_cut_off_go_on_or_end_within_two_seconds<E: Engine>() {
     let options = Options {
         standbys: 0,
         ..Options::none(4)
     };
-    in_cluster::<E, _>(Seed::new(20), options, Keep::Last(60), |cluster| {
-        let leader = cluster.leader().expect("a cluster that was formed has one");
-        let (votes, spares): (Vec<u16>, Vec<u16>) =
-            (1..=4).partition(|number| cluster.votes(*number));
-        let voter = votes.iter().find(|number| **number != leader);
-        let cut_off = [*voter.expect("two of three follow"), spares[0]];
-        for lasts in [secs(1), secs(8), secs(40)] {
-            let watches = cut_off.map(|number| watch(cluster, number, Wants::Leader));
-            let cut = cluster.partition(&cut_off).rules();
-            let key = format!("after {lasts:?}");
-            cluster.put(leader, &key, "value").expect("two of three");
-            cluster.advance(lasts);
-            let _ = cluster.world().mend(&cut);
-            cluster.advance(secs(2));
-            for (number, told) in cut_off.iter().zip(&watches) {
-                let told = told.lock().expect("no panic");
-                let is_it = |answer: &Result<WatchResponse, Status>| match answer {
-                    Ok(answer) => answer.events.iter().any(|event| {
-                        let kv = event.kv.as_ref();
-                        kv.is_some_and(|kv| kv.key == key.as_bytes())
-                    }),
-                    Err(_) => true,
-                };
-                assert!(told.iter().any(is_it), "n{number} is silent {key}");
-            }
-            cluster.converge(secs(60)).expect("it is whole again");
-        }
-    });
+    let cases = [0, 1, 3]
+        .into_iter()
+        .flat_map(|rank| (0..4).map(move |way| (rank, way)));
+    for (seed, (rank, way)) in (20..).zip(cases) {
+        in_cluster::<E, _>(
+            Seed::new(seed),
+            options.clone(),
+            Keep::Last(60),
+            |cluster| {
+                for lasts in [secs(1), secs(8), secs(40)] {
+                    // The leader is first, and the spare is last.
+                    let mut nodes = vec![1, 2, 3, 4];
+                    nodes.sort_by_key(|node| {
+                        (cluster.leader() != Some(*node), !cluster.votes(*node))
+                    });
+                    let watches: Vec<_> = (nodes.iter())
+                        .flat_map(|node| [(*node, Wants::Leader), (*node, Wants::EventsOnly)])
+                        .map(|(node, wants)| (node, watch(cluster, node, wants)))
+                        .collect();
+                    let alone = nodes.remove(rank);
+                    let others: Vec<_> = nodes.into_iter().map(HostId::new).collect();
+                    let (how, rules) = cuts(HostId::new(alone), &others)[way].clone();
+                    let cut = cluster.cut(rules).rules();
+                    let key = format!("after n{alone} was cut {how} for {lasts:?}");
+                    cluster
+                        .put_through(alone, &key, "value")
+                        .expect("two of three");
+                    cluster.advance(lasts);
+                    let _ = cluster.world().mend(&cut);
+                    cluster.advance(secs(2));
+                    for (node, told) in &watches {
+                        assert!(is_told(told, &key), "seed {seed}: n{node} is silent {key}");
+                    }
+                    cluster.converge(secs(60)).expect("it is whole again");
+                }
+            },
+        );
+    }
 }
 
 /// The number of events of a watch that goes on.

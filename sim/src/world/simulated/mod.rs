@@ -82,8 +82,7 @@ pub struct SimulatedWorld<E: Engine> {
     restarts: BTreeMap<HostId, Duration>,
     /// Machines whose disks may hold something else than they should.
     suspect: BTreeSet<HostId>,
-    /// The times for which named points of core have cut the power of a machine.
-    point_outages: Vec<Range<Duration>>,
+    absences: Vec<Absence>,
     crash_modes: rand::rngs::SmallRng,
 }
 
@@ -148,7 +147,7 @@ impl<E: Engine> SimulatedWorld<E> {
             fired: BTreeMap::new(),
             restarts: BTreeMap::new(),
             suspect: BTreeSet::new(),
-            point_outages: Vec::new(),
+            absences: Vec::new(),
             crash_modes: seed.labelled("crash modes").rng(),
         }
     }
@@ -307,11 +306,17 @@ impl<E: Engine> SimulatedWorld<E> {
         &self.suspect
     }
 
-    /// The times for which named points of core have cut the power of a machine, by their
-    /// beginnings. Points take no care of the quorum.
+    /// The absences that no plan has drawn: named points cut the power of a machine, and a node is
+    /// cut off for a liar. Together they may take the quorum.
     #[must_use]
-    pub fn point_outages(&self) -> &[Range<Duration>] {
-        &self.point_outages
+    pub fn absences(&self) -> &[Absence] {
+        &self.absences
+    }
+
+    /// Notes that a machine is away from now on, for `time`.
+    pub(crate) fn note_absence(&mut self, host: HostId, time: Duration) {
+        let during = self.now()..self.now() + time;
+        self.absences.push(Absence { host, during });
     }
 
     /// Turns the named points of core on or off.
@@ -424,9 +429,9 @@ impl<E: Engine> SimulatedWorld<E> {
             self.count(Place::Host(host), "power-lost", String::new());
             self.drop_process(host);
             let of_point = self.machine(host).points().take_dark();
-            let now = self.now();
-            self.point_outages
-                .extend(of_point.map(|time| now..now + time));
+            if let Some(time) = of_point {
+                self.note_absence(host, time);
+            }
             if let Some(delay) = self.restarts.remove(&host).or(of_point) {
                 self.later(delay, Later::Start(host));
             }
@@ -447,6 +452,15 @@ impl<E: Engine> SimulatedWorld<E> {
             self.scheduler.stop(host);
         }
     }
+}
+
+/// A time in which the other machines cannot reach a machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Absence {
+    /// The machine.
+    pub host: HostId,
+    /// When it begins and ends.
+    pub during: Range<Duration>,
 }
 
 /// The answer that a task on a machine will give.
