@@ -22,7 +22,7 @@ use quorate::runtime::std_disk::StdDisk;
 use quorate::runtime::tokio::TokioRuntime as Real;
 use quorate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use quorate::storage::sqlite::{Databases, OpenMode};
-use quorate::tls::validity::NODE_LIFE;
+use quorate::tls::validity::{AUTHORITY_LIFE, NODE_LIFE};
 
 use crate::filming::{self, Film, Filmed, World, copy};
 use crate::nodes::{self, until};
@@ -310,22 +310,26 @@ async fn outdated_data_without_newer_ones_are_recovered() {
     let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("run `quorate recover`"), "{refused}");
+    // Otherwise a voter that answers would make `recover` say "start it instead".
+    assert!(!examine(&directory).unwrap().survivor().can_return);
     recover(&directory);
     start(&directory).await.unwrap();
 }
 
 /// The join line would expire at once, or never.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_recovery_begins_while_the_clock_is_reset() {
+async fn no_recovery_begins_while_the_clock_is_absurd() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
     let place = Directory::new(Filmed, directory.clone());
     let mut patient = Patient::<World>::examine(place, None).unwrap();
-    filming::CLOCK.set(Some(WallTime::from_millis(0)));
-    let refused = patient.recover();
-    filming::CLOCK.set(None);
-    let is_refused = matches!(refused, Err(RecoverError::Node(NodeError::Clock(_))));
-    assert!(is_refused, "{refused:?}");
+    for absurd in [WallTime::from_millis(0), Real::wall() + AUTHORITY_LIFE * 2] {
+        filming::CLOCK.set(Some(absurd));
+        let refused = patient.recover();
+        filming::CLOCK.set(None);
+        let is_refused = matches!(refused, Err(RecoverError::Node(NodeError::Clock(_))));
+        assert!(is_refused, "{refused:?}");
+    }
     patient.recover().unwrap();
 }
 

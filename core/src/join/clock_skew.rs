@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::runtime::WallTime;
-use crate::tls::validity::{BACK_DATED, PROGRAM_BEGAN};
+use crate::tls::validity::{BACK_DATED, PROGRAM_BEGAN, Validity};
 
 /// From here on a fresh certificate may not be good yet where it is used.
 pub const LIMIT: Duration = BACK_DATED;
@@ -24,21 +24,31 @@ pub fn check_clock(now: WallTime) -> Result<(), String> {
     ))
 }
 
-/// Compares this machine's clock with what else is known here of the time: when the node's
-/// certificate began to be valid, and the clocks of other members.
+/// Compares this machine's clock with what else is known here of the time: the clocks of other
+/// members, and `certified`, which lasts from the beginning of the node's certificate to the end of
+/// the CA's.
 ///
 /// # Errors
 /// With a message for the operator.
 pub fn compare_clock(
     now: WallTime,
-    issued: Option<WallTime>,
+    certified: Option<Validity>,
     others: &[WallTime],
 ) -> Result<(), String> {
-    if let Some(issued) = issued.filter(|issued| now < *issued) {
-        return Err(format!(
-            "this machine's clock shows {now}, a time before this node's certificate was issued ({issued}): set the clock first. If it is right, \
-             start the node once, which replaces the certificate"
-        ));
+    match certified {
+        Some(Validity { not_before, .. }) if now < not_before => {
+            return Err(format!(
+                "this machine's clock shows {now}, a time before this node's certificate was issued ({not_before}): set the clock first. \
+                 If it is right, move node.crt out of the directory, and the certificate is made anew"
+            ));
+        }
+        Some(Validity { not_after, .. }) if now > not_after => {
+            return Err(format!(
+                "this machine's clock shows {now}, a time after the end of the cluster's CA ({not_after}): set the clock first. \
+                 If it is right, move ca.key out of the directory, and a new CA is made"
+            ));
+        }
+        _ => {}
     }
     let (Some(one), rest) = (others.first(), others.iter().skip(1)) else {
         return Ok(());
@@ -123,8 +133,11 @@ mod tests {
         let now = WallTime::from_millis(1_764_000_000_000);
         let hours = |hours: u64| Duration::from_secs(hours * 3_600);
         assert!(compare_clock(now, None, &[]).is_ok());
-        assert!(compare_clock(now, Some(now - hours(1)), &[now]).is_ok());
-        let behind = compare_clock(now, Some(now + hours(1)), &[]).unwrap_err();
+        let certified = Some(Validity::starting(now, hours(24)));
+        assert!(compare_clock(now, certified, &[now]).is_ok());
+        let late = compare_clock(now + hours(25), certified, &[]).unwrap_err();
+        assert!(late.contains("after the end of the cluster's CA"), "{late}");
+        let behind = compare_clock(now - hours(2), certified, &[]).unwrap_err();
         assert!(behind.contains("certificate was issued"), "{behind}");
         let ahead = compare_clock(now + hours(48), None, &[now]).unwrap_err();
         assert!(ahead.contains("2880 minutes ahead"), "{ahead}");

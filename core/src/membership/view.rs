@@ -47,6 +47,13 @@ pub enum ViewError {
 }
 
 impl MemberView {
+    /// The name of a member, for people. An unknown member has its id instead.
+    #[must_use]
+    pub fn name(&self, node: NodeId) -> String {
+        let row = self.members.get(&node);
+        row.map_or_else(|| node.to_string(), |row| row.name.clone())
+    }
+
     /// The voters.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<NodeId> {

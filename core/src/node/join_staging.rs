@@ -10,12 +10,14 @@
 //! 3. the membership is written to its place, and `joining/` removed, its view first;
 //! 4. `identity.json` says who lives here now.
 
+use std::io::ErrorKind;
+
 use crate::join::JoinLine;
 use crate::join::driver::{JoinError, is_given_up};
 use crate::join::identity_files::{IdentityFiles, KeptIdentity};
 use crate::join::joiner::{Found, Membership};
 use crate::runtime::{Disk, Runtime};
-use crate::storage::data_dir::Directory;
+use crate::storage::data_dir::{Directory, DirectoryError};
 use crate::tls::PeerIdentity;
 
 use super::{NodeError, Wipe};
@@ -32,7 +34,7 @@ impl<D: Disk> JoinStaging<D> {
     /// Looks at what is in the directory, and removes nothing of value.
     ///
     /// # Errors
-    /// When the directory cannot be looked at, or its node has left its cluster and the operator
+    /// When the directory cannot be looked at, or it has the files of another life and the operator
     /// has not asked to wipe it.
     pub(super) async fn choose<R: Runtime<Disk = D>>(
         directory: &Directory<D>,
@@ -48,6 +50,7 @@ impl<D: Disk> JoinStaging<D> {
         }
         if !wiping {
             directory.refuse_left()?;
+            refuse_another_life::<R>(directory, &here, line).await?;
             return Ok(Self::Here(here));
         }
         if !directory.holds_anything()? || goes_on::<R>(directory, &here, line).await? {
@@ -78,7 +81,7 @@ impl<D: Disk> JoinStaging<D> {
             }
         };
         let kept = beside.read().map_err(JoinError::Disk)?;
-        let kept = kept.ok_or_else(|| JoinError::Disk(std::io::ErrorKind::NotFound.into()))?;
+        let kept = kept.ok_or_else(|| JoinError::Disk(ErrorKind::NotFound.into()))?;
         let node = PeerIdentity::from_certificate(kept.credentials.certificate())?.node;
         let membership = Membership {
             node,
@@ -102,6 +105,35 @@ impl<D: Disk> JoinStaging<D> {
             Self::Here(_) => Ok(()),
         }
     }
+}
+
+/// Refuses a directory in which a join would mix two identities, or would succeed without making
+/// the node a member. The joiner itself refuses a whole identity of another cluster.
+async fn refuse_another_life<R: Runtime>(
+    place: &Directory<R::Disk>,
+    here: &IdentityFiles<R::Disk>,
+    line: &JoinLine,
+) -> Result<(), NodeError> {
+    let directory = place.shown();
+    let is_settled = place.is_settled()?;
+    let refusal = match here.read() {
+        Ok(Some(kept)) => {
+            let identity = PeerIdentity::from_certificate(kept.credentials.certificate())?;
+            let was_member = is_settled && identity.cluster == line.cluster;
+            if !(was_member && is_given_up::<R>(line, &identity).await) {
+                return Ok(());
+            }
+            DirectoryError::GivenUp { directory }
+        }
+        _ if is_settled || place.has_stores()? => DirectoryError::Occupied { directory },
+        Ok(None) => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::InvalidData => DirectoryError::Unreadable {
+            file: directory,
+            detail: error.to_string(),
+        },
+        Err(error) => place.io(error),
+    };
+    Err(refusal.into())
 }
 
 /// Removes leftover files, unless they hold a join attempt or a member's identity.

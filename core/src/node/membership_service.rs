@@ -153,7 +153,8 @@ impl<R: Runtime> Membership for MembershipService<R> {
     ) -> Result<Response<SignerTaken>, Status> {
         let from = sender(&request)?;
         if self.take_signing_key(request.get_ref()).await? {
-            tracing::info!(%from, "the cluster's signing key was taken over");
+            let from = self.node.replica().peers().name(from);
+            tracing::info!(from, "the cluster's signing key was taken over");
         }
         Ok(Response::new(SignerTaken {}))
     }

@@ -378,7 +378,8 @@ impl<R: Runtime> Node<R> {
             .transfer(replica.timing().election().1)
             .await
         {
-            tracing::info!(%heir, "leadership transferred");
+            let heir = replica.peers().name(heir);
+            tracing::info!(heir, "leadership transferred");
         }
         for task in &self.background {
             task.abort();

@@ -100,7 +100,11 @@ impl<R: Runtime> RaftKeeper<R> {
         let patience = replica.timing().election().1;
         let heir = leadership.transfer_to(|_| is_stalled(), patience).await;
         if let Some(heir) = heir {
-            tracing::warn!(%heir, "this node's disk finishes no write: another node was asked to lead");
+            let heir = replica.peers().name(heir);
+            tracing::warn!(
+                heir,
+                "this node's disk finishes no write: another node was asked to lead"
+            );
         }
     }
 
@@ -134,6 +138,7 @@ impl<R: Runtime> RaftKeeper<R> {
         }
         // Any other trouble belongs to a role that the node was given meanwhile.
         replica.trouble().clear(&told);
+        tracing::info!("raft runs again");
         Ok(())
     }
 }

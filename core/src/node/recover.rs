@@ -47,7 +47,7 @@ use crate::storage::sqlite::{Databases, OpenMode};
 use crate::tls::config::Credentials;
 use crate::tls::handshake::NodeTls;
 use crate::tls::peer::stored_hash;
-use crate::tls::{Authority, NodeSubject, PrivateKey};
+use crate::tls::{Authority, NodeSubject, PrivateKey, Validity};
 
 /// How long the others have to come back with the line.
 const LINE_LIFE: Duration = Duration::from_secs(24 * 3600);
@@ -112,7 +112,7 @@ pub enum RecoverError {
     },
     /// The node cannot prove its identity, and its cluster may work without it.
     #[error(
-        "this node has lost its key, its certificate or its log, or the certificate has expired, so it cannot return to its cluster, and {answering} other voters answer. \
+        "this node has lost its key, its certificate or its log, or its certificate has expired, or its disk was put back to an older state. So it cannot return to its cluster, and {answering} other voters answer. \
          If `quorate status` there shows a leader, move this directory aside and join this machine anew. If it shows none, stop \
          them, and run `quorate recover` on every survivor, this one included: it finds the newest copy"
     )]
@@ -255,8 +255,10 @@ impl<R: Runtime> Patient<R> {
         let IdentityParts { key, .. } = parts;
         let survivor = Survivor {
             voters,
+            can_return: found.as_ref().is_some_and(is_unexpired::<R>)
+                && log.is_whole()
+                && !record.outdated,
             record,
-            can_return: found.as_ref().is_some_and(is_unexpired::<R>) && log.is_whole(),
             extent,
             revision: state.revision().0,
             holds_signer: authority.is_some(),
@@ -326,22 +328,33 @@ impl<R: Runtime> Patient<R> {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
+    /// Returns this machine's time, by which the new certificate and the join line expire.
+    ///
+    /// # Errors
+    /// When the certificates or the clocks of other members show that it is wrong.
+    pub fn check_clock(&self) -> Result<WallTime, RecoverError> {
+        let now = R::wall();
+        let authority = self.authority.as_ref().map(Authority::certificate);
+        let authority = authority.map(Validity::of).transpose()?;
+        // Without the signing key, both certificates are made anew.
+        let certified = authority.zip(self.credentials.as_ref());
+        let certified = certified.map(|(authority, own)| Validity {
+            not_before: own.validity().not_before,
+            not_after: authority.not_after,
+        });
+        check_clock(now)
+            .and_then(|()| compare_clock(now, certified, &self.clocks))
+            .map_err(NodeError::Clock)?;
+        Ok(now)
+    }
+
     /// Makes this node the only member of the cluster's next life.
     ///
     /// # Errors
     /// When this machine's clock is wrong. When a store or a file cannot be written; then the node
     /// does not start, and the recovery is to be repeated.
     pub fn recover(&mut self) -> Result<Recovered, RecoverError> {
-        let now = R::wall();
-        // With the signing key, a start replaces a certificate that a fast clock has issued.
-        let certificate = self
-            .credentials
-            .as_ref()
-            .filter(|_| self.authority.is_some());
-        let issued = certificate.map(|credentials| credentials.validity().not_before);
-        check_clock(now)
-            .and_then(|()| compare_clock(now, issued, &self.clocks))
-            .map_err(NodeError::Clock)?;
+        let now = self.check_clock()?;
         let me = self.survivor.record.identity;
         let (authority, new_authority) = match self.authority.clone() {
             Some(authority) => (authority, false),

@@ -136,7 +136,11 @@ impl<R: Runtime> SpaceGuard<R> {
             .transfer_to(|node| with_room.contains(&node), limit)
             .await;
         if let Some(heir) = heir {
-            tracing::info!(%heir, "leadership transferred to a node with room on its disk");
+            let heir = replica.peers().name(heir);
+            tracing::info!(
+                heir,
+                "leadership transferred to a node with room on its disk"
+            );
         }
     }
 }

@@ -166,9 +166,7 @@ impl<R: Runtime> Peers<R> {
         let Some(change) = noted else {
             return;
         };
-        let view = self.tls.view().get();
-        let row = view.members.get(&node);
-        let name = row.map_or_else(|| node.to_string(), |row| row.name.clone());
+        let name = self.name(node);
         match change {
             Change::Lost => {
                 let reason = failure.unwrap_or_default();
@@ -176,6 +174,12 @@ impl<R: Runtime> Peers<R> {
             }
             Change::Back => tracing::info!(%node, "{name} answers again"),
         }
+    }
+
+    /// The name of a member, as [`MemberView::name`](crate::membership::MemberView::name) gives it.
+    #[must_use]
+    pub fn name(&self, node: NodeId) -> String {
+        self.tls.view().get().name(node)
     }
 
     /// Dials anew from now on, so that the others see this node's new certificate. Calls in

@@ -139,8 +139,7 @@ impl<R: Runtime> RollbackCheck<R> {
                 R::observe(|| Event::Recovered {
                     path: "memory compared and found older",
                 });
-                let row = view.members.get(&peer);
-                let peer = row.map_or_else(|| peer.to_string(), |row| row.name.clone());
+                let peer = view.name(peer);
                 return Err(StartError::Forgotten { peer, remembered });
             }
             if verdict == Verdict::Passed && self.forgo_votes(held).await {

@@ -101,7 +101,7 @@ impl Findings {
         let no_other_leads = voters.iter().all(|set| enough_remember(set, &present))
             && self.leaders.is_subset(&self.answered);
         let enough = now - since >= patience && no_other_leads;
-        if (all || enough) && !self.waits_for_newer_view(&doubted, now) {
+        if (all || enough) && !self.waits_for_newer_view(&doubted, view, now) {
             Verdict::Passed
         } else {
             Verdict::Undecided
@@ -110,13 +110,18 @@ impl Findings {
 
     /// Whether claims that are not believed delay the check. They may be true if the members have
     /// changed since the view that this node has.
-    fn waits_for_newer_view(&mut self, doubted: &[(&NodeId, &PeerPosition)], now: Instant) -> bool {
+    fn waits_for_newer_view(
+        &mut self,
+        doubted: &[(&NodeId, &PeerPosition)],
+        view: &MemberView,
+        now: Instant,
+    ) -> bool {
         let Some((peer, _)) = doubted.first() else {
             return false;
         };
         let since = self.doubted_since.get_or_insert_with(|| {
             tracing::warn!(
-                %peer,
+                peer = view.name(**peer),
                 "a member that receives no log claims to remember more of this node than it holds; \
                  this node does not vote before it had time to hear whether the members have changed"
             );

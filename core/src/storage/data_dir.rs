@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub use super::directory_error::DirectoryError;
 use super::file_names::{
     CA_KEY, DATABASES, IDENTITY, JOIN_ATTEMPT, JOIN_STAGING, LEFT_PREFIX, LOCK, LOG_DATABASE,
-    MEMBER_VIEW, PROBE, RECOVERY, RESERVE, STATE_DATABASE, is_ours,
+    MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, PROBE, RECOVERY, RESERVE, STATE_DATABASE, is_ours,
 };
 use super::node_record::RecordError;
 pub use super::node_record::{Founding, NodeRecord};
@@ -66,7 +66,7 @@ impl<D: Disk> Directory<D> {
         &self.path
     }
 
-    fn shown(&self) -> String {
+    pub(crate) fn shown(&self) -> String {
         self.path.display().to_string()
     }
 
@@ -205,6 +205,8 @@ impl<D: Disk> Directory<D> {
             DirectoryError::NoData { directory }
         } else if has(JOIN_ATTEMPT) || has(JOIN_STAGING) || has(MEMBER_VIEW) {
             DirectoryError::HalfJoined { directory }
+        } else if has(NODE_KEY) || has(NODE_CERTIFICATE) {
+            DirectoryError::NoData { directory }
         } else {
             let found = names.into_iter().next().unwrap_or_default();
             DirectoryError::Foreign { directory, found }

@@ -8,7 +8,7 @@ use rusqlite::ErrorCode;
 pub enum DatabaseError {
     /// The file is not there.
     #[error(
-        "{file}: there is no such database. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew"
+        "{file}: there is no such database. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If not, run `quorate recover` on the other survivors, or make a new cluster from a backup with `quorate restore`"
     )]
     Missing {
         /// The database.
@@ -16,7 +16,7 @@ pub enum DatabaseError {
     },
     /// The file is not one of our databases.
     #[error(
-        "{file}: this is not a quorate database (application id {found:#x}, expected {expected:#x}). Move it aside or name another directory"
+        "{file}: this is not a quorate database (application id {found:#x}, expected {expected:#x}). Is this the right directory? If it is, the file's header is damaged: keep the file. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If not, put the directory back from a backup"
     )]
     Foreign {
         /// The database.

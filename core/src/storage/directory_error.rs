@@ -8,6 +8,10 @@ use std::io;
 use super::node_record::{FORMAT, Founding};
 use crate::ids::ClusterId;
 
+/// The advice for data that cannot be started, when the cluster does not work without them either.
+const WITHOUT_LEADER: &str = "If no node shows a leader, run `quorate recover` on every \
+     survivor, this one included: it finds the newest copy";
+
 /// Why a node does not start on a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
@@ -77,7 +81,7 @@ pub enum DirectoryError {
         "{directory}: identity.json {detail}, but the databases of a node are here. Keep them: they \
          may be the only copy of the data. Put identity.json back from a backup. If that is \
          impossible and `quorate status` on another node shows a leader, move the directory aside \
-         and join anew. If no other node has the data, run `quorate recover` here"
+         and join anew. {WITHOUT_LEADER}"
     )]
     IdentityLost {
         /// The directory.
@@ -90,7 +94,7 @@ pub enum DirectoryError {
         "{directory}: the node's log ({file}) is missing. Without it the node must not come back \
          under its old id, because it may have voted. Put the file back. If that is impossible and \
          `quorate status` on another node shows a leader, remove the node there, move the directory \
-         aside and join anew. If no other node has the data, run `quorate recover` here"
+         aside and join anew. {WITHOUT_LEADER}"
     )]
     LogMissing {
         /// The directory.
@@ -124,11 +128,30 @@ pub enum DirectoryError {
         /// The node's cluster.
         cluster: ClusterId,
     },
+    /// A join would put a new identity beside the files of a node that has lost a part of its own.
+    #[error(
+        "{directory}: the files of a node are here, and they may be the only copy of its data. Run \
+         `quorate start --existing`, which continues or says what to do. To join as a new member, \
+         name another directory"
+    )]
+    Occupied {
+        /// The directory.
+        directory: String,
+    },
+    /// A join found the identity of a node that its cluster has given up.
+    #[error(
+        "{directory}: the node of this directory is no member any more: it was removed, or the cluster \
+         was recovered without it. Move the directory aside, and run the same line again"
+    )]
+    GivenUp {
+        /// The directory.
+        directory: String,
+    },
     /// A file of the node's identity cannot be read.
     #[error(
         "{file}: {detail}. Put the file back from a backup. If that is impossible and `quorate \
          status` on another node shows a leader, remove this node there, move its directory aside \
-         and join anew. If no other node has the data, run `quorate recover` here"
+         and join anew. {WITHOUT_LEADER}"
     )]
     Unreadable {
         /// The file.

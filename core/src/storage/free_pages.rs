@@ -211,6 +211,20 @@ mod tests {
     }
 
     #[test]
+    fn older_file_takes_new_rows_without_growing() {
+        let directory = tempfile::tempdir().unwrap();
+        fill_and_delete(&open(&directory, &OLD));
+        let connection = open(&directory, &STEPS);
+        // SQLite answers "disk full" beyond this, as on a disk without room.
+        let pages = Pages::read(&connection).unwrap().all;
+        let limited = connection.pragma_update(None, "max_page_count", pages);
+        limited.unwrap();
+        let insert = "INSERT INTO thing (value) VALUES (randomblob(2 << 20))";
+        while connection.execute(insert, []).is_ok() {}
+        assert_eq!(rows(&connection), ROWS);
+    }
+
+    #[test]
     fn older_file_is_written_anew_once_when_there_is_room_and_shrinks_in_steps_from_then_on() {
         let directory = tempfile::tempdir().unwrap();
         let connection = open(&directory, &OLD);

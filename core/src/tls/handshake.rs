@@ -420,7 +420,8 @@ fn in_words_of_member(error: io::Error) -> io::Error {
     if error.to_string() != NOT_ACCEPTED {
         return error;
     }
-    let old = "If it is a node of an epoch before a recovery, it has to join anew";
+    let old =
+        "If it is a node of an epoch before a recovery, move its directory aside and join it anew";
     io::Error::new(error.kind(), format!("{NOT_ACCEPTED}. {old}"))
 }
 

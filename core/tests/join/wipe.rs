@@ -45,9 +45,13 @@ async fn line(node: &RealNode, uses: u32) -> JoinLine {
 }
 
 async fn join_wiping(directory: &Path, line: &JoinLine) -> Result<Identity, NodeError> {
+    join_as_b(directory, line, Wipe::Everything).await
+}
+
+async fn join_as_b(directory: &Path, line: &JoinLine, wipe: Wipe) -> Result<Identity, NodeError> {
     let config = config(directory.to_owned(), "b");
     let (line, role) = (line.clone(), RoleWanted::Spare);
-    prebuilt::join(&config, line, role, Wipe::Everything, PATIENCE).await
+    prebuilt::join(&config, line, role, wipe, PATIENCE).await
 }
 
 /// Every file below a directory except the lock.
@@ -127,9 +131,31 @@ async fn the_same_line_again_goes_on_and_a_removed_node_begins_anew() {
     };
     member.handle().remove(request).await.unwrap();
     let next = line(&member, 1).await;
+    let refused = join_as_b(&directory, &next, Wipe::Refuse).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("is no member any more"), "{refused}");
     let second = join_wiping(&directory, &next).await.unwrap();
     assert_ne!(first.node, second.node);
     assert_eq!(members(&member), 2);
+    prebuilt::stop(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_puts_no_new_key_beside_the_data_of_a_damaged_identity() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("b");
+    of_another_cluster(&directory).await;
+    let member = founded(parent.path().join("a"), "a").await;
+    let line = line(&member, 1).await;
+    for lost in ["members.view", "identity.json"] {
+        std::fs::remove_file(directory.join(lost)).unwrap();
+        let before = files(&directory);
+        let refused = join_as_b(&directory, &line, Wipe::Refuse).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains("quorate start --existing"), "{refused}");
+        assert!(before == files(&directory), "a refusal changed something");
+    }
+    assert_eq!(members(&member), 1);
     prebuilt::stop(member).await;
 }
 

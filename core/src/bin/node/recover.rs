@@ -76,8 +76,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         let others = arguments.other.iter();
         let others: Vec<_> = others.map(|other| (other.name.clone(), other.extent)).collect();
         judge(patient.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
+        let now = patient.check_clock().map_err(refusal)?;
         if !arguments.yes {
-            say!("\nNothing was changed. To recover with this copy, run the same command with --yes.");
+            say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
+            say!("Nothing was changed. To recover with this copy, run the same command with --yes.");
             return Ok(());
         }
         if data_dir.join(RECOVERY).exists() {

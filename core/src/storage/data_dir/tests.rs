@@ -151,6 +151,28 @@ fn interrupted_join_is_continued_and_founds_no_cluster() {
     }
 }
 
+/// "Name another directory" would found a second cluster there.
+#[test]
+fn spare_that_has_only_its_key_left_is_told_to_join_anew() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = directory(&parent);
+    drop(directory.enter().unwrap());
+    let key = directory.path().join(NODE_KEY);
+    StdDisk.write(&key, b"", Access::Private).unwrap();
+    let refused = directory.inspect(Beginning::Usual).unwrap_err();
+    assert!(
+        matches!(refused, DirectoryError::NoData { .. }),
+        "{refused}"
+    );
+}
+
+#[test]
+fn files_of_another_user_are_given_back_with_chown() {
+    let parent = tempfile::tempdir().unwrap();
+    let refused = directory(&parent).io(io::ErrorKind::PermissionDenied.into());
+    assert!(refused.to_string().contains("chown -R"), "{refused}");
+}
+
 #[test]
 fn interrupted_creation_of_a_cluster_begins_anew() {
     let parent = tempfile::tempdir().unwrap();
