@@ -24,7 +24,7 @@ use crate::runtime::Runtime;
 use crate::transport::grpc::ended;
 use crate::transport::{
     AnswerWithin, Body, Channel, ChannelBody, Connection, FORWARDED_USER, Handler, LongLived,
-    ProvenUser, Request, deadline, was_not_sent,
+    ProvenUser, Request, deadline, name_client, was_not_sent,
 };
 
 /// How long the head of an answer may take when the caller states no deadline. A unary answer's
@@ -197,6 +197,7 @@ impl<R: Runtime, P: ProvenUser> Handler<P> for ClientGateway<R> {
             return Arc::clone(&self.api).handle(connection, request).await;
         }
         name_user(request.headers_mut(), &connection.peer);
+        name_client(request.headers_mut(), &connection);
         let answered = self.forward(request);
         answered.await.unwrap_or_else(Status::into_http)
     }

@@ -68,7 +68,7 @@ pub use messages::{Messages, bidirectional};
 pub use outgoing::{Fragmented, Outgoing, Part};
 pub use request_body::RequestBody;
 pub use request_budget::{Bounds, Holding, Limits, UNCOUNTED_BYTES};
-pub use revocable::handle_forwarded;
+pub use revocable::{handle_forwarded, name_client};
 pub use secure::{Dial, Plain, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
 pub use uds_authority::PlainLocal;

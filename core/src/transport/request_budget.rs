@@ -8,8 +8,9 @@
 //! for ever. So one message at a time, the one that waits longest, may exceed the budget. The
 //! others are rejected when they have waited too long.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
@@ -41,10 +42,10 @@ pub struct Bounds {
     /// How long a request message may take to arrive.
     pub receive: Duration,
     /// The most bytes of all large responses together, until their clients have read them. A larger
-    /// one may pass when it is alone. Clients that need little have a quarter more.
+    /// one may pass when it is alone. A further quarter is reserved for clients with few bytes.
     pub answers: usize,
-    /// How long a large request waits for memory before it is rejected. A response waits for
-    /// `unread` more.
+    /// How long a large request waits for memory before it is rejected. A response waits for this
+    /// time plus `unread`.
     pub patience: Duration,
     /// How long a client may read nothing while others wait for the memory of its responses.
     pub stalled: Duration,
@@ -72,17 +73,30 @@ pub struct Holding {
     /// The response that ends in place of the connection.
     response: Option<Revoker>,
     /// The bytes of its large responses that have memory or wait for it.
-    pub(super) responses: AtomicUsize,
+    pub(super) responses: Arc<AtomicUsize>,
+    /// On a spare's connection: `responses` of each of the spare's clients.
+    forwarded: Mutex<BTreeMap<u32, Weak<AtomicUsize>>>,
     /// The bytes of large responses that the client has read.
     pub(super) read_bytes: Counter,
 }
 
 impl Holding {
-    /// For one call whose response can end alone. Its request shares the memory of the connection.
-    pub(super) fn for_call(&self, response: Revoker) -> Self {
+    /// For one forwarded call, whose response can end alone. Its request counts for the connection,
+    /// and its response for the spare's `client`.
+    pub(super) fn for_call(&self, client: u32, response: Revoker) -> Self {
+        let clients = self.forwarded.lock();
+        let mut clients = clients.unwrap_or_else(PoisonError::into_inner);
+        let known = clients.get(&client).and_then(Weak::upgrade);
+        let responses = known.unwrap_or_else(|| {
+            clients.retain(|_, responses| responses.strong_count() > 0);
+            let responses = Arc::default();
+            clients.insert(client, Arc::downgrade(&responses));
+            responses
+        });
         Self {
             share: Arc::clone(&self.share),
             response: Some(response),
+            responses,
             ..Self::default()
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct Answers {
     /// The time between two sweeps of the ledger.
     interval: Duration,
     last_sweep: Mutex<Option<Instant>>,
-    /// A response waits for this many intervals. By then the slowest reader before it is cut.
+    /// A response waits for this many intervals. That is longer than any reader may take.
     patience: u32,
     sent: Counter,
 }

@@ -7,6 +7,10 @@
 //! * **Modest clients have a reserve** beside the budget. One greedy client cannot delay them.
 //! * **A client that reads nothing is cut** while others wait, and so is one that reads too slowly.
 //!
+//! Small responses could overtake a large one for ever. So the budget goes to no other response
+//! while one starves. A client is a connection. Hundreds of them can fill the queue until they are
+//! cut, and meanwhile the largest responses are refused.
+//!
 //! The ledger counts time in sweeps, which happen only while a response waits. A node that was not
 //! scheduled for a while has made no sweeps, so it does not blame its clients for the pause.
 
@@ -27,6 +31,8 @@ const MODEST_CLIENTS: usize = 8;
 const WAITING_BUDGETS: usize = 4;
 /// A client is cut when it has read nothing during this many sweeps in a row.
 pub(super) const STALLED_SWEEPS: u32 = 4;
+/// A response starves when it has waited during this many sweeps.
+const STARVING_SWEEPS: u32 = 2 * STALLED_SWEEPS;
 
 /// All counted responses of a node.
 #[derive(Debug)]
@@ -37,6 +43,8 @@ pub(super) struct Ledger {
     /// The responses that have memory, by their numbers.
     held: BTreeMap<u64, Held>,
     waiting: BTreeMap<Ticket, Waiting>,
+    /// The waiting response that is next to get a part of the budget, whatever its ticket.
+    starving: Option<Ticket>,
     common_bytes: usize,
     reserve_bytes: usize,
     waiting_bytes: usize,
@@ -65,6 +73,7 @@ struct Claim {
 struct Waiting {
     claim: Claim,
     turn: oneshot::Sender<()>,
+    sweeps: u32,
 }
 
 #[derive(Debug)]
@@ -77,7 +86,7 @@ struct Held {
     sweeps_without_reading: u32,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pool {
     Common,
     Reserve,
@@ -91,6 +100,7 @@ impl Ledger {
             unread_sweeps,
             held: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            starving: None,
             common_bytes: 0,
             reserve_bytes: 0,
             waiting_bytes: 0,
@@ -115,12 +125,17 @@ impl Ledger {
             return (ticket, None);
         }
         let (turn, awaited) = oneshot::channel();
-        self.waiting.insert(ticket, Waiting { claim, turn });
+        let waiting = Waiting {
+            claim,
+            turn,
+            sweeps: 0,
+        };
+        self.waiting.insert(ticket, waiting);
         self.waiting_bytes += bytes;
         while self.waiting_bytes > self.budget * WAITING_BUDGETS
-            && let Some((_, last)) = self.waiting.pop_last()
+            && let Some(&last) = self.waiting.keys().next_back()
         {
-            self.waiting_bytes -= last.claim.bytes;
+            self.leave(last);
         }
         (ticket, Some(awaited))
     }
@@ -129,30 +144,24 @@ impl Ledger {
     pub(super) fn leave(&mut self, ticket: Ticket) {
         if let Some(held) = self.held.remove(&ticket.number.0) {
             *self.bytes_in(held.pool) -= held.claim.bytes;
-        } else if let Some(waiting) = self.waiting.remove(&ticket) {
-            self.waiting_bytes -= waiting.claim.bytes;
         }
-        while let Some((&ticket, head)) = self.waiting.first_key_value()
-            && let Some(pool) = self.pool_for(ticket, head.claim.bytes)
-            && let Some(Waiting { claim, turn }) = self.waiting.remove(&ticket)
-        {
-            self.waiting_bytes -= claim.bytes;
-            self.hold(ticket, claim, pool);
-            // If nobody listens, the response is about to leave.
-            let _ = turn.send(());
-        }
+        self.dequeue(ticket);
+        self.serve_waiting();
     }
 
     /// Notes what each client has read. Returns the clients to cut: those that are overdue, the
     /// oldest first, until all waiting responses would fit.
     pub(super) fn sweep(&mut self) -> Vec<Arc<Holding>> {
+        self.find_starving();
+        let head = self.waiting.keys().next();
+        let wants_reserve = head.is_some_and(|head| self.is_modest(*head));
         let mut wanted = (self.common_bytes + self.waiting_bytes).saturating_sub(self.budget);
         let mut overdue = Vec::new();
         for held in self.held.values_mut() {
             held.sweep();
             let is_overdue =
                 held.sweeps_without_reading >= STALLED_SWEEPS || held.sweeps > self.unread_sweeps;
-            if is_overdue && wanted > 0 {
+            if is_overdue && wanted > 0 && (held.pool == Pool::Common || wants_reserve) {
                 wanted = wanted.saturating_sub(held.claim.bytes);
                 overdue.push(Arc::clone(&held.claim.client));
             }
@@ -160,13 +169,52 @@ impl Ledger {
         overdue
     }
 
+    fn find_starving(&mut self) {
+        for waiting in self.waiting.values_mut() {
+            waiting.sweeps += 1;
+        }
+        let longest = (self.waiting.iter())
+            .filter(|(_, waiting)| waiting.sweeps >= STARVING_SWEEPS)
+            .max_by_key(|(ticket, _)| ticket.number);
+        self.starving = longest.map(|(ticket, _)| *ticket);
+        self.serve_waiting();
+    }
+
+    fn serve_waiting(&mut self) {
+        while let Some((ticket, pool)) = self.next_that_fits()
+            && let Some(Waiting { claim, turn, .. }) = self.dequeue(ticket)
+        {
+            self.hold(ticket, claim, pool);
+            // If nobody listens, the response is about to leave.
+            let _ = turn.send(());
+        }
+    }
+
+    fn next_that_fits(&self) -> Option<(Ticket, Pool)> {
+        let mut next = self.starving.iter().chain(self.waiting.keys().next());
+        next.find_map(|ticket| {
+            let bytes = self.waiting.get(ticket)?.claim.bytes;
+            Some((*ticket, self.pool_for(*ticket, bytes)?))
+        })
+    }
+
+    fn dequeue(&mut self, ticket: Ticket) -> Option<Waiting> {
+        let waiting = self.waiting.remove(&ticket)?;
+        self.waiting_bytes -= waiting.claim.bytes;
+        self.starving.take_if(|starving| *starving == ticket);
+        Some(waiting)
+    }
+
+    const fn is_modest(&self, ticket: Ticket) -> bool {
+        ticket.client_bytes <= self.budget / RESERVE_PART / MODEST_CLIENTS
+    }
+
     fn pool_for(&self, ticket: Ticket, bytes: usize) -> Option<Pool> {
-        let reserve = self.budget / RESERVE_PART;
-        let is_modest = ticket.client_bytes <= reserve / MODEST_CLIENTS;
-        if is_modest && self.reserve_bytes + bytes <= reserve {
+        if self.is_modest(ticket) && self.reserve_bytes + bytes <= self.budget / RESERVE_PART {
             return Some(Pool::Reserve);
         }
-        (self.common_bytes + bytes <= self.budget).then_some(Pool::Common)
+        let may_take = self.starving.is_none_or(|starving| starving == ticket);
+        (may_take && self.common_bytes + bytes <= self.budget).then_some(Pool::Common)
     }
 
     fn hold(&mut self, ticket: Ticket, claim: Claim, pool: Pool) {

@@ -9,11 +9,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::{HeaderMap, HeaderName};
 use http_body::{Frame, SizeHint};
 use tonic::Status;
 
 use super::grpc::ended;
 use super::{Body, Connection, Handler, Holding, Request, UNCOUNTED_BYTES};
+
+/// The header in which a spare tells its clients apart, by a number for each connection. A spare
+/// that lies gains no more than a client with many connections.
+const FORWARDED_CLIENT: HeaderName = HeaderName::from_static("quorate-client");
+
+/// Names the client of a request that a spare passes on.
+pub fn name_client<P>(headers: &mut HeaderMap, connection: &Connection<P>) {
+    let number = crc32fast::hash(connection.remote.as_bytes());
+    headers.insert(FORWARDED_CLIENT, number.into());
+}
+
+fn named_client(headers: &HeaderMap) -> Option<u32> {
+    headers.get(FORWARDED_CLIENT)?.to_str().ok()?.parse().ok()
+}
 
 /// Answers a request on a connection that many clients share.
 pub async fn handle_forwarded<P: Clone, H: Handler<P>>(
@@ -23,7 +38,8 @@ pub async fn handle_forwarded<P: Clone, H: Handler<P>>(
 ) -> http::Response<Body> {
     let unsent = Arc::default();
     let revoker = Revoker(Arc::downgrade(&unsent));
-    let holding = Arc::new(connection.holding.for_call(revoker));
+    let client = named_client(request.headers()).unwrap_or_default();
+    let holding = Arc::new(connection.holding.for_call(client, revoker));
     let call = Connection {
         holding: Arc::clone(&holding),
         ..connection.clone()

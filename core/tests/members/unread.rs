@@ -70,12 +70,13 @@ fn watches_that_nobody_reads_silence_no_other_client() {
     });
 }
 
-/// A client of `node` leaves 200 MiB of events unread. Others get every response, of any size.
+/// A client of `node` leaves more events unread than may wait for memory. Others get every
+/// response.
 fn fill_the_memory_of_responses(node: &str) {
     let world = with_spare();
     block_on(async {
         let mut quiet = watch(world.channel(node), "quiet", 1).await;
-        let unread = watch(world.channel(node), "key", 200).await;
+        let unread = watch(world.channel(node), "key", 450).await;
         let mut kv = KvClient::new(world.channel(node)).max_decoding_message_size(usize::MAX);
         let put_at = |key: &str, bytes| PutRequest {
             key: key.to_owned().into(),

@@ -90,6 +90,30 @@ fn client_that_reads_too_slowly_is_cut_later() {
     assert_eq!(sweeps, UNREAD_SWEEPS + 1);
 }
 
+#[test]
+fn nobody_is_cut_for_memory_that_no_waiting_response_may_use() {
+    let (mut ledger, greedy) = (ledger(), Arc::default());
+    holds(&mut ledger, 100, &Arc::default());
+    holds(&mut ledger, BUDGET, &greedy);
+    let _turn = waits(&mut ledger, 1_000, &Arc::default());
+    let (_, cut) = sweeps_to_a_cut(&mut ledger, || ());
+    assert!(matches!(&cut[..], [only] if Arc::ptr_eq(only, &greedy)));
+}
+
+#[test]
+fn small_responses_do_not_overtake_a_large_one_for_ever() {
+    let mut ledger = ledger();
+    let mut small = holds(&mut ledger, 200, &Arc::default());
+    let mut large = waits(&mut ledger, BUDGET, &Arc::default());
+    for _ in 0..STARVING_SWEEPS {
+        assert_eq!(large.try_recv(), Err(TryRecvError::Empty));
+        assert!(ledger.sweep().is_empty());
+        let (next, _) = ledger.enter(200, &Arc::default());
+        ledger.leave(std::mem::replace(&mut small, next));
+    }
+    assert_eq!(large.try_recv(), Ok(()));
+}
+
 proptest! {
     #[test]
     fn bounds_hold_and_everything_comes_back(
@@ -102,12 +126,13 @@ proptest! {
             tickets.push(ledger.enter(length, &clients[client]).0);
             if leaves {
                 ledger.leave(tickets.swap_remove(length % tickets.len()));
+            } else {
+                ledger.sweep();
             }
             prop_assert!(ledger.common_bytes <= BUDGET);
             prop_assert!(ledger.reserve_bytes <= BUDGET / RESERVE_PART);
             prop_assert!(ledger.waiting_bytes <= BUDGET * WAITING_BUDGETS);
-            let mut head = ledger.waiting.iter().take(1);
-            prop_assert!(head.all(|(ticket, head)| ledger.pool_for(*ticket, head.claim.bytes).is_none()));
+            prop_assert_eq!(ledger.next_that_fits(), None);
         }
         for ticket in tickets {
             ledger.leave(ticket);
