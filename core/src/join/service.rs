@@ -128,8 +128,8 @@ fn token_of(request: &SubmitRequest) -> TokenId {
 }
 
 /// Checks a request. A refusal is final, so it is never made from a stale state: a new leader may
-/// not have applied the token yet, or the admission that used it up. An admission needs no such
-/// care, because the state machine judges it again.
+/// not have applied the token yet, or the admission that used it up. A new admission needs no
+/// such care, because the state machine judges it again.
 async fn begin<H: Host>(
     host: &H,
     request: &SubmitRequest,

@@ -116,7 +116,10 @@ async fn refuse_another_life<R: Runtime>(
 ) -> Result<(), NodeError> {
     let directory = place.shown();
     let is_settled = place.is_settled()?;
+    let has_stores = place.has_stores()?;
     let refusal = match here.read() {
+        // The join would write `identity.json` anew, as that of a spare without data.
+        _ if has_stores && !is_settled => DirectoryError::Occupied { directory },
         Ok(Some(kept)) => {
             let identity = PeerIdentity::from_certificate(kept.credentials.certificate())?;
             let was_member = is_settled && identity.cluster == line.cluster;
@@ -125,7 +128,7 @@ async fn refuse_another_life<R: Runtime>(
             }
             DirectoryError::GivenUp { directory }
         }
-        _ if is_settled || place.has_stores()? => DirectoryError::Occupied { directory },
+        _ if is_settled => DirectoryError::Occupied { directory },
         Ok(None) => return Ok(()),
         Err(error) if error.kind() == ErrorKind::InvalidData => DirectoryError::Unreadable {
             file: directory,

@@ -47,6 +47,7 @@ use crate::storage::sqlite::{Databases, OpenMode};
 use crate::tls::config::Credentials;
 use crate::tls::handshake::NodeTls;
 use crate::tls::peer::stored_hash;
+use crate::tls::validity::PROGRAM_BEGAN;
 use crate::tls::{Authority, NodeSubject, PrivateKey, Validity};
 
 /// How long the others have to come back with the line.
@@ -110,7 +111,7 @@ pub enum RecoverError {
         /// All voters.
         voters: usize,
     },
-    /// The node cannot prove its identity, and its cluster may work without it.
+    /// The node cannot be started again, and its cluster may work without it.
     #[error(
         "this node has lost its key, its certificate or its log, or its certificate has expired, or its disk was put back to an older state. So it cannot return to its cluster, and {answering} other voters answer. \
          If `quorate status` there shows a leader, move this directory aside and join this machine anew. If it shows none, stop \
@@ -337,10 +338,10 @@ impl<R: Runtime> Patient<R> {
         let authority = self.authority.as_ref().map(Authority::certificate);
         let authority = authority.map(Validity::of).transpose()?;
         // Without the signing key, both certificates are made anew.
-        let certified = authority.zip(self.credentials.as_ref());
-        let certified = certified.map(|(authority, own)| Validity {
-            not_before: own.validity().not_before,
-            not_after: authority.not_after,
+        let own = self.credentials.as_ref().map(Credentials::validity);
+        let certified = authority.map(|authority| Validity {
+            not_before: own.map_or(PROGRAM_BEGAN, |own| own.not_before),
+            ..authority
         });
         check_clock(now)
             .and_then(|()| compare_clock(now, certified, &self.clocks))

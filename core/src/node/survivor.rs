@@ -21,8 +21,8 @@ pub struct Extent {
 pub struct Survivor {
     /// Its record in `identity.json`.
     pub record: NodeRecord,
-    /// Whether it can prove its identity to the other members and has its whole log. If not, it
-    /// cannot return to its cluster.
+    /// Whether it can prove its identity to the other members, and has a log that is whole and not
+    /// outdated. If not, it cannot return to its cluster.
     pub can_return: bool,
     /// How far its log goes.
     pub extent: Extent,

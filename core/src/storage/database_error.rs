@@ -2,13 +2,17 @@
 
 use rusqlite::ErrorCode;
 
+/// The advice for a node without its database, when the cluster does not work either.
+const WITHOUT_CLUSTER: &str = "If not, keep the directory and run `quorate recover` on the other \
+     survivors. Only if there are none, restore a backup into another directory";
+
 /// Why a database cannot be opened or used. All of these errors are local: the copies on other
 /// nodes may be fine.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
     /// The file is not there.
     #[error(
-        "{file}: there is no such database. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If not, run `quorate recover` on the other survivors, or make a new cluster from a backup with `quorate restore`"
+        "{file}: there is no such database. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew. {WITHOUT_CLUSTER}"
     )]
     Missing {
         /// The database.
@@ -16,7 +20,7 @@ pub enum DatabaseError {
     },
     /// The file is not one of our databases.
     #[error(
-        "{file}: this is not a quorate database (application id {found:#x}, expected {expected:#x}). Is this the right directory? If it is, the file's header is damaged: keep the file. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If not, put the directory back from a backup"
+        "{file}: this is not a quorate database (application id {found:#x}, expected {expected:#x}). Is this the right directory? If it is, the file's header is damaged: keep the file. If the cluster works without this node, remove the node from it, move its directory aside and join anew. {WITHOUT_CLUSTER}"
     )]
     Foreign {
         /// The database.

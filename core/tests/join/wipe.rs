@@ -160,6 +160,20 @@ async fn a_join_puts_no_new_key_beside_the_data_of_a_damaged_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_makes_no_spare_of_a_voter_that_has_lost_its_identity_file() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("b");
+    let voter = founded(directory.clone(), "b").await;
+    let line = line(&voter, 1).await;
+    prebuilt::stop(voter).await;
+    std::fs::remove_file(directory.join("identity.json")).unwrap();
+    let refused = join_as_b(&directory, &line, Wipe::Refuse).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("quorate start --existing"), "{refused}");
+    assert!(!directory.join("identity.json").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_left_is_wiped_only_if_the_operator_says_so() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("b");

@@ -73,10 +73,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         let mut patient = patient.map_err(refusal)?;
         let heard = patient.ask_others().await.map_err(refusal)?;
         show(patient.survivor(), &heard, &arguments.other, data_dir);
+        let now = patient.check_clock().map_err(refusal)?;
         let others = arguments.other.iter();
         let others: Vec<_> = others.map(|other| (other.name.clone(), other.extent)).collect();
         judge(patient.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
-        let now = patient.check_clock().map_err(refusal)?;
         if !arguments.yes {
             say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
             say!("Nothing was changed. To recover with this copy, run the same command with --yes.");
