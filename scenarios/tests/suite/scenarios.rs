@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_reports::Verdict;
+use quorate_reports::{RunReport, Verdict};
 use quorate_scenarios::{EngineName, Faults, Scenario, catalog, run};
 use quorate_sim::determinism::same;
 use quorate_sim::faults::Kind;
@@ -172,10 +172,9 @@ scenarios![
     locks_swarm
 ];
 
-/// A machine joins while two of three voters are down. They return only after the scenario has
-/// waited for the join, and then the cluster converges.
-#[test]
-fn change_of_members_that_does_not_end_in_time_fails_the_run() {
+/// A machine joins while two of three voters are down. With `WAITS` they return only after the
+/// scenario has waited for the join.
+fn join_without_a_quorum<const WAITS: bool>() -> RunReport {
     let scenario = Scenario {
         reserve: 1,
         faults: Faults::Of {
@@ -188,18 +187,28 @@ fn change_of_members_that_does_not_end_in_time_fails_the_run() {
                 let _ = cluster.world().kill(HostId::new(number));
             }
             cluster.run_faults(time);
-            cluster.finish_changes();
+            if WAITS {
+                cluster.finish_changes();
+            }
             cluster.heal();
             Vec::new()
         },
         ..*catalog::find("smoke").expect("it is in the catalog")
     };
-    let report = run(&scenario, Seed::new(1), EngineName::Madsim, Keep::Last(1)).report;
-    assert_eq!(report.verdict, Verdict::Fail, "{}", report.reason);
-    assert!(
-        report.reason.contains("has not joined"),
+    run(&scenario, Seed::new(1), EngineName::Madsim, Keep::Last(1)).report
+}
+
+#[test]
+fn change_of_members_that_does_not_end_in_time_fails_the_run() {
+    let late = join_without_a_quorum::<true>();
+    assert_eq!(late.verdict, Verdict::Fail, "{}", late.reason);
+    assert!(late.reason.contains("has not joined"), "{}", late.reason);
+    let healed = join_without_a_quorum::<false>();
+    assert_eq!(
+        healed.checks["liveness"],
+        Verdict::Pass,
         "{}",
-        report.reason
+        healed.reason
     );
 }
 
