@@ -419,6 +419,12 @@ fn a_directory_or_a_port_in_use_is_named() {
 }
 
 #[test]
+fn a_port_is_not_given_out_twice() {
+    let ([first], [second]) = (free_ports(), free_ports());
+    assert_ne!(first, second);
+}
+
+#[test]
 fn a_join_that_reaches_no_member_makes_nothing() {
     let place = Place::new();
     let [closed] = free_ports();

@@ -1,9 +1,10 @@
 //! A cluster of child processes on loopback.
 
+use super::Program;
 use super::node::{Node, NodeLocation};
-use super::{Program, ports};
+use super::ports::Port;
 use crate::client::{Channel, Endpoint};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Context, Exit, Failure};
 use quorate::proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate::proto::etcdserverpb::{MemberListRequest, PutRequest, StatusRequest, StatusResponse};
 use std::path::Path;
@@ -22,6 +23,7 @@ pub(crate) struct Cluster {
     program: Program,
     places: Vec<NodeLocation>,
     nodes: Vec<Option<Node>>,
+    _ports: Vec<Port>,
 }
 
 impl Cluster {
@@ -32,17 +34,19 @@ impl Cluster {
         directory: &Path,
         size: usize,
     ) -> Result<Self, Failure> {
-        let ports = ports::free(2 * size)?;
+        let ports: Result<Vec<_>, _> = (0..2 * size).map(|_| Port::take()).collect();
+        let ports = ports.context(Exit::Failed, "looking for a free port")?;
         let place = |index: usize| NodeLocation {
             name: format!("{}-{}", program.name(), index + 1),
-            client_port: ports[2 * index],
-            peer_port: ports[2 * index + 1],
+            client_port: ports[2 * index].number,
+            peer_port: ports[2 * index + 1].number,
             directory: directory.join(format!("{}-{}", program.name(), index + 1)),
         };
         let mut cluster = Self {
             places: (0..size).map(place).collect(),
             nodes: (0..size).map(|_| None).collect(),
             program,
+            _ports: ports,
         };
         for index in 0..size {
             cluster.spawn(index)?;

@@ -1,29 +1,34 @@
-//! Free loopback ports.
+//! Loopback ports for nodes that are started, stopped and started again.
+//!
+//! A port that the kernel has chosen is not safe for that. While the node is down, the kernel may
+//! give it to another socket. So these ports lie below the ephemeral range, and each has a lock.
 
-use crate::exit::{Context, Exit, Failure};
-use std::net::{Ipv4Addr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::ops::Range;
 
-/// Returns `count` different free ports. All of them stay bound until the last one is found, so
-/// none is returned twice. Another program may still take one before the node binds it; the node
-/// reports that.
-pub(super) fn free(count: usize) -> Result<Vec<u16>, Failure> {
-    let what = "looking for a free port";
-    let mut held = Vec::with_capacity(count);
-    for _ in 0..count {
-        held.push(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context(Exit::Failed, what)?);
-    }
-    let port = |listener: &TcpListener| listener.local_addr().map(|address| address.port());
-    let ports: Result<Vec<u16>, _> = held.iter().map(port).collect();
-    ports.context(Exit::Failed, what)
+/// Linux's ephemeral ports begin at 32768, and those of other systems later.
+const PORTS: Range<u16> = 20_000..32_768;
+
+/// A TCP port on which nobody listened. Until it is dropped, no process gets it from here again.
+#[derive(Debug)]
+pub(crate) struct Port {
+    pub(crate) number: u16,
+    /// The UDP port of the same number.
+    _lock: UdpSocket,
 }
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn free_ports_differ() {
-        let mut ports = super::free(6).unwrap();
-        ports.sort_unstable();
-        ports.dedup();
-        assert_eq!(ports.len(), 6);
+impl Port {
+    /// Takes the first free port.
+    pub(crate) fn take() -> io::Result<Self> {
+        let port = PORTS.into_iter().find_map(|number| {
+            let address = (Ipv4Addr::LOCALHOST, number);
+            let _lock = UdpSocket::bind(address).ok()?;
+            // A listener of our own would live on for a moment in any child that another thread is
+            // starting, and the node could not bind the port. So this asks by a connection.
+            let is_unused = TcpStream::connect(address).is_err();
+            is_unused.then_some(Self { number, _lock })
+        });
+        port.ok_or_else(|| io::ErrorKind::AddrInUse.into())
     }
 }
