@@ -67,7 +67,9 @@ where
         let answer = call(message).await?;
         // The message must not outlive its permit.
         drop(room);
-        limits.answers().encode::<R>(&answer, holding).await
+        let encoded = limits.answers().encode::<R>(&answer, holding).await;
+        // The call has had its effect. "Too many requests" would tell the client that it had none.
+        encoded.map_err(|_no_memory| Status::from(EtcdError::Timeout))
     };
     match answered.await {
         Ok(message) => respond(message),

@@ -1,15 +1,16 @@
 //! Decides which response gets memory, and which client loses it.
 //!
-//! A client that never reads must not harm the others. Three rules see to that:
+//! A client that never reads must not harm the others. Four rules see to that:
 //!
 //! * **The client with the fewest bytes goes first.** Among equals the newest response does, so a
 //!   burst that nobody reads does not bury what comes after it.
 //! * **Modest clients have a reserve** beside the budget. One greedy client cannot delay them.
 //! * **A client that reads nothing is cut** while others wait, and so is one that reads too slowly.
+//! * **A full queue drops old responses of large clients**, and never a newcomer. A client is a
+//!   connection. Hundreds that do not read can fill the queue before they are cut.
 //!
 //! Small responses could overtake a large one for ever. So the budget goes to no other response
-//! while one starves. A client is a connection. Hundreds of them can fill the queue until they are
-//! cut, and meanwhile the largest responses are refused.
+//! while one starves.
 //!
 //! The ledger counts time in sweeps, which happen only while a response waits. A node that was not
 //! scheduled for a while has made no sweeps, so it does not blame its clients for the pause.
@@ -48,6 +49,8 @@ pub(super) struct Ledger {
     common_bytes: usize,
     reserve_bytes: usize,
     waiting_bytes: usize,
+    /// The bytes of all responses that have ever had to wait.
+    queued_bytes: u64,
     arrivals: u64,
 }
 
@@ -73,6 +76,8 @@ struct Claim {
 struct Waiting {
     claim: Claim,
     turn: oneshot::Sender<()>,
+    /// [`Ledger::queued_bytes`] when it had entered the queue.
+    queued_at: u64,
     sweeps: u32,
 }
 
@@ -104,6 +109,7 @@ impl Ledger {
             common_bytes: 0,
             reserve_bytes: 0,
             waiting_bytes: 0,
+            queued_bytes: 0,
             arrivals: 0,
         }
     }
@@ -125,17 +131,19 @@ impl Ledger {
             return (ticket, None);
         }
         let (turn, awaited) = oneshot::channel();
+        self.queued_bytes += bytes as u64;
         let waiting = Waiting {
             claim,
             turn,
+            queued_at: self.queued_bytes,
             sweeps: 0,
         };
         self.waiting.insert(ticket, waiting);
         self.waiting_bytes += bytes;
         while self.waiting_bytes > self.budget * WAITING_BUDGETS
-            && let Some(&last) = self.waiting.keys().next_back()
+            && let Some(dropped) = self.next_to_drop()
         {
-            self.leave(last);
+            self.leave(dropped);
         }
         (ticket, Some(awaited))
     }
@@ -169,14 +177,26 @@ impl Ledger {
         overdue
     }
 
+    /// The waiting response with the largest product of its client's bytes and its age. Age counts
+    /// the bytes that were queued behind it, so many small responses do not make a large one old.
+    fn next_to_drop(&self) -> Option<Ticket> {
+        let heaviest = self.waiting.iter().max_by_key(|(ticket, waiting)| {
+            let age = self.queued_bytes - waiting.queued_at;
+            age.saturating_mul(ticket.client_bytes as u64)
+        });
+        heaviest.map(|(ticket, _)| *ticket)
+    }
+
+    /// Of the responses that have waited too long, the largest starves. Among equals the oldest
+    /// does.
     fn find_starving(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.sweeps += 1;
         }
-        let longest = (self.waiting.iter())
+        let starving = (self.waiting.iter())
             .filter(|(_, waiting)| waiting.sweeps >= STARVING_SWEEPS)
-            .max_by_key(|(ticket, _)| ticket.number);
-        self.starving = longest.map(|(ticket, _)| *ticket);
+            .max_by_key(|(ticket, waiting)| (waiting.claim.bytes, ticket.number));
+        self.starving = starving.map(|(ticket, _)| *ticket);
         self.serve_waiting();
     }
 

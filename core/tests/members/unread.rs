@@ -11,11 +11,11 @@ use quorate::proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate::runtime::tokio::TokioRuntime;
-use quorate::transport::{Channel, LongLived};
+use quorate::transport::{Channel, LongLived, PlainDial, Windows};
 use tonic::{Request, Status, Streaming};
 
 use super::clients;
-use super::world::{World, block_on};
+use super::world::{World, block_on, options};
 
 /// A voter `a` and a spare `b`.
 fn with_spare() -> World {
@@ -70,13 +70,28 @@ fn watches_that_nobody_reads_silence_no_other_client() {
     });
 }
 
-/// A client of `node` leaves more events unread than may wait for memory. Others get every
-/// response.
-fn fill_the_memory_of_responses(node: &str) {
+/// Opens 450 streams that watch `key`, on so many connections that take few bytes.
+async fn never_read(
+    world: &World,
+    node: &str,
+    connections: usize,
+) -> Vec<Streaming<WatchResponse>> {
+    let address = format!("127.0.0.1:{}", world.client_port(node));
+    let mut opened = Vec::new();
+    for _ in 0..connections {
+        let dial = PlainDial::<TokioRuntime>::new(&address);
+        let channel = Channel::with_windows(dial, options(), Windows::CLIENT);
+        opened.extend(watch(channel, "key", 450 / connections).await);
+    }
+    opened
+}
+
+/// Clients of `node` leave more events unread than may wait for memory. Others get every response.
+fn fill_the_memory_of_responses(node: &str, connections: usize) {
     let world = with_spare();
     block_on(async {
         let mut quiet = watch(world.channel(node), "quiet", 1).await;
-        let unread = watch(world.channel(node), "key", 450).await;
+        let unread = never_read(&world, node, connections).await;
         let mut kv = KvClient::new(world.channel(node)).max_decoding_message_size(usize::MAX);
         let put_at = |key: &str, bytes| PutRequest {
             key: key.to_owned().into(),
@@ -86,7 +101,9 @@ fn fill_the_memory_of_responses(node: &str) {
         for key in ["key1", "key2", "key3", "key"] {
             kv.put(put_at(key, 1 << 20)).await.unwrap();
         }
-        for (range_end, keys) in [("", 1), ("kez", 4)].repeat(5) {
+        // Events of the last write are queued by the time that this one is answered.
+        kv.put(put_at("other", 1)).await.unwrap();
+        for (range_end, keys) in [("kez", 4), ("", 1)].repeat(5) {
             let mut request = Request::new(RangeRequest {
                 key: "key".into(),
                 range_end: range_end.into(),
@@ -111,12 +128,22 @@ fn fill_the_memory_of_responses(node: &str) {
 
 #[test]
 fn unread_watches_that_fill_a_member_s_memory_end_alone() {
-    fill_the_memory_of_responses("a");
+    fill_the_memory_of_responses("a", 1);
+}
+
+#[test]
+fn hundreds_of_connections_that_never_read_end_alone() {
+    fill_the_memory_of_responses("a", 450);
 }
 
 #[test]
 fn unread_watches_at_a_spare_that_fill_a_member_s_memory_end_alone() {
-    fill_the_memory_of_responses("b");
+    fill_the_memory_of_responses("b", 1);
+}
+
+#[test]
+fn hundreds_of_connections_at_a_spare_that_never_read_end_alone() {
+    fill_the_memory_of_responses("b", 450);
 }
 
 #[test]

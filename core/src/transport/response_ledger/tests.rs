@@ -57,15 +57,55 @@ fn client_with_the_fewest_bytes_goes_first_and_the_newest_among_equals() {
     assert_eq!(served, [false, true, false]);
 }
 
+fn is_dropped(turn: &mut Turn) -> bool {
+    turn.try_recv() == Err(TryRecvError::Closed)
+}
+
+/// Responses of so many clients, each with one of 200 bytes.
+fn crowd(ledger: &mut Ledger, clients: usize) -> Vec<(Ticket, Option<Turn>)> {
+    let responses = (0..clients).map(|_| ledger.enter(200, &Arc::default()));
+    responses.collect()
+}
+
 #[test]
-fn full_queue_drops_a_response_of_the_greediest_client() {
+fn full_queue_drops_a_response_of_the_greedy_client_and_not_an_older_one() {
     let (mut ledger, greedy) = (ledger(), Arc::default());
     holds(&mut ledger, BUDGET, &greedy);
-    let mut turns = [BUDGET; WAITING_BUDGETS].map(|length| waits(&mut ledger, length, &greedy));
     let mut other = waits(&mut ledger, BUDGET, &Arc::default());
-    assert_eq!(other.try_recv(), Err(TryRecvError::Empty));
-    let dropped = |turn: &mut Turn| turn.try_recv() == Err(TryRecvError::Closed);
-    assert_eq!(turns.each_mut().map(dropped), [false, false, false, true]);
+    let mut turns = [BUDGET; WAITING_BUDGETS].map(|length| waits(&mut ledger, length, &greedy));
+    assert!(!is_dropped(&mut other));
+    let dropped = turns.iter_mut().map(is_dropped);
+    assert_eq!(dropped.filter(|is_dropped| *is_dropped).count(), 1);
+}
+
+#[test]
+fn crowd_that_fills_the_queue_drops_neither_an_old_small_response_nor_a_new_large_one() {
+    let mut ledger = ledger();
+    for _ in 0..MODEST_CLIENTS {
+        holds(&mut ledger, 100, &Arc::default());
+    }
+    holds(&mut ledger, BUDGET, &Arc::default());
+    let mut small = waits(&mut ledger, 20, &Arc::default());
+    let _crowd = crowd(&mut ledger, 100);
+    let mut large = waits(&mut ledger, BUDGET, &Arc::default());
+    for _ in 0..10 {
+        drop(ledger.enter(10, &Arc::default()));
+    }
+    assert!(!is_dropped(&mut small) && !is_dropped(&mut large));
+}
+
+#[test]
+fn large_response_does_not_wait_until_a_whole_crowd_is_cut() {
+    let mut ledger = ledger();
+    let crowd = crowd(&mut ledger, 60);
+    let mut large = waits(&mut ledger, 1_000, &Arc::default());
+    for _ in 0..STARVING_SWEEPS {
+        ledger.sweep();
+    }
+    for (ticket, _) in &crowd[..5] {
+        ledger.leave(*ticket);
+    }
+    assert_eq!(large.try_recv(), Ok(()));
 }
 
 #[test]

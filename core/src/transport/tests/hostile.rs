@@ -306,8 +306,9 @@ async fn answers_that_are_not_read_have_a_budget() {
     };
     let mut calls: FuturesUnordered<_> = std::iter::repeat_with(large).take(9).collect();
     let status = in_time(calls.next()).await.unwrap().unwrap().unwrap_err();
-    assert_eq!(status.code(), Code::ResourceExhausted);
-    assert_eq!(status.message(), "etcdserver: too many requests");
+    // The call was performed, so it must not look refused.
+    assert_eq!(status.code(), Code::Unavailable);
+    assert_eq!(status.message(), "etcdserver: request timed out");
     let modest = in_time(echo(&channel(&server), &[7; 6_000])).await;
     assert_eq!(modest.unwrap(), vec![7; 6_000]);
     drop(unread);
