@@ -20,6 +20,7 @@ use quorate::runtime::Runtime as _;
 use quorate::runtime::WallTime;
 use quorate::runtime::std_disk::StdDisk;
 use quorate::runtime::tokio::TokioRuntime as Real;
+use quorate::state::{Reader, State};
 use quorate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use quorate::storage::sqlite::{Databases, OpenMode};
 use quorate::tls::validity::{AUTHORITY_LIFE, NODE_LIFE};
@@ -418,4 +419,98 @@ async fn a_survivor_with_an_expired_certificate_cannot_prove_who_it_is() {
         filming::CLOCK.set(None);
         assert_eq!(patient.unwrap().survivor().can_return, can_return);
     }
+}
+
+/// Copies a directory as it is after a loss of power in the cluster's first seconds: the log is
+/// synced, and the state is still empty. `members.view` is lost too.
+fn with_empty_state(directory: &Path, case: &str) -> PathBuf {
+    let copied = directory.with_file_name(case);
+    copy(directory, &copied);
+    for name in ["state.db", "state.db-wal", "state.db-shm", "members.view"] {
+        let _ = std::fs::remove_file(copied.join(name));
+    }
+    let place = Databases::new(&copied, None);
+    drop(State::open(&place, OpenMode::CreateIfMissing).unwrap());
+    copied
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_knows_the_members_that_only_the_log_has() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = with_empty_state(&survivor(parent.path()).await, "behind");
+    for _ in 0..2 {
+        let found = examine(&directory).unwrap();
+        assert_eq!(found.survivor().others.len(), 2);
+        assert_eq!(found.survivor().revision, 1, "the state was changed");
+    }
+    recover(&directory);
+    start(&directory).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_node_starts_without_its_view_before_the_state_names_the_cluster() {
+    let parent = tempfile::tempdir().unwrap();
+    let whole = survivor(parent.path()).await;
+    let node = start_until_it_has(&with_empty_state(&whole, "behind"), 3).await;
+    assert_eq!(value(&node).await.1.as_deref(), Some(&b"value"[..]));
+    prebuilt::stop(node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_node_whose_log_names_no_cluster_is_told_to_start_and_does() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("first");
+    let node = prebuilt::start(config(&directory), Beginning::Usual).await;
+    prebuilt::stop(node.unwrap()).await;
+    let directory = with_empty_state(&directory, "early");
+    // Only Raft's own first entry was written.
+    let log = rusqlite::Connection::open(directory.join("log.db")).unwrap();
+    log.execute("DELETE FROM entry WHERE idx > 0", []).unwrap();
+    drop(log);
+    let refused = examine(&directory).err().unwrap().to_string();
+    assert!(
+        refused.contains("created the cluster, start it"),
+        "{refused}"
+    );
+    prebuilt::stop(start_until_it_has(&directory, 1).await).await;
+}
+
+/// The other members are down, so the node has to find its own row in its log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_just_joined_starts_without_its_view() {
+    let parent = tempfile::tempdir().unwrap();
+    let first = prebuilt::start(config(&parent.path().join("a")), Beginning::Usual).await;
+    let first = first.unwrap();
+    leads(&first).await;
+    let invitation = Invitation {
+        ttl: Duration::from_secs(60),
+        uses: 1,
+        role: RoleWanted::Any,
+        name: String::new(),
+    };
+    let (line, _) = first.handle().invite(invitation).await.unwrap();
+    let joined = config(&parent.path().join("b"));
+    let patience = Duration::from_secs(30);
+    let joining = prebuilt::join(&joined, line, RoleWanted::Any, Wipe::Refuse, patience);
+    joining.await.unwrap();
+    prebuilt::stop(start_until_it_has(&joined.data_dir, 2).await).await;
+    prebuilt::stop(first).await;
+
+    let directory = with_empty_state(&joined.data_dir, "behind");
+    let node = prebuilt::start(config(&directory), Beginning::Existing).await;
+    prebuilt::stop(node.unwrap()).await;
+    assert!(directory.join("members.view").exists());
+}
+
+/// Starts a node, and waits until its state has so many members.
+async fn start_until_it_has(directory: &Path, members: usize) -> RealNode {
+    let node = prebuilt::start(config(directory), Beginning::Existing).await;
+    let node = node.unwrap();
+    until("its state has the members", || {
+        let reader = Reader::open(&Databases::new(directory, None));
+        let roster = reader.and_then(|reader| reader.roster());
+        roster.is_ok_and(|roster| roster.members.len() == members)
+    })
+    .await;
+    node
 }

@@ -6,7 +6,7 @@
 //! | lost | made from |
 //! |---|---|
 //! | `identity.json` | the node's certificate and the member view |
-//! | `members.view` | the member table in the state |
+//! | `members.view` | the member table in the state and the log; before there is one, the flags |
 //! | `node.crt` | the node's key and the cluster's signing key, on voters |
 //! | `ca.crt` | the trusted CAs in the member view |
 //! | `ca.key` | the leader gives it to every voter that lacks it |
@@ -20,6 +20,7 @@ use rustls::pki_types::CertificateDer;
 use super::NodeError;
 use super::config::NodeConfig;
 use super::known_members::view_of;
+use super::surviving_log::SurvivingLog;
 use crate::ids::{ClusterId, Epoch, Identity, LogIndex, NodeId};
 use crate::join::bootstrap;
 use crate::join::identity_files::{IdentityFiles, IdentityParts};
@@ -59,11 +60,7 @@ impl StartingNode {
         config: &NodeConfig,
     ) -> Result<Self, NodeError> {
         let (cluster, epoch) = (ClusterId(new_id::<R>()), Epoch(1));
-        let member = store::Member {
-            id: new_id::<R>(),
-            role: store::Role::Voter.into(),
-            ..as_member(config)
-        };
+        let member = first_member(NodeId(new_id::<R>()), config);
         let founded = bootstrap::found::<R>(cluster, epoch, member)?;
         let files = IdentityFiles::new(directory.disk().clone(), directory.path());
         let kept = files
@@ -101,6 +98,7 @@ impl StartingNode {
     pub(super) fn resume<R: Runtime>(
         directory: &Directory<R::Disk>,
         record: NodeRecord,
+        config: &NodeConfig,
     ) -> Result<Self, NodeError> {
         let files = IdentityFiles::new(directory.disk().clone(), directory.path());
         let parts = files.parts().map_err(|error| directory.io(error))?;
@@ -111,8 +109,11 @@ impl StartingNode {
         let view = if let Some(view) = parts.view.clone() {
             view
         } else {
-            let roster = read_roster(directory, &record)?;
-            let view = roster.and_then(|roster| view_from_state(roster, &record, &parts));
+            let roster = read_roster(directory, &record, &parts)?;
+            let view = roster.and_then(|roster| match roster.cluster {
+                Some(_) => view_from_state(roster, &record, &parts),
+                None => first_view(&record, &parts, config),
+            });
             let view = view.ok_or_else(|| lost(MEMBER_VIEW))?;
             restored(directory, MEMBER_VIEW, files.keep_view(&view))?;
             view
@@ -188,9 +189,7 @@ pub(super) fn restore_record<R: Runtime>(
     let _lock = directory.enter()?;
     let files = IdentityFiles::new(directory.disk().clone(), directory.path());
     let parts = files.parts().map_err(|error| directory.io(error))?;
-    let certificate = parts.certificates.as_ref();
-    let found = certificate.and_then(|[own, _]| PeerIdentity::from_certificate(own).ok());
-    let (Some(found), Some(view)) = (found, parts.view) else {
+    let (Some(found), Some(view)) = (certified(&parts), parts.view) else {
         return Ok(false);
     };
     let Some(row) = view.members.get(&found.node) else {
@@ -254,14 +253,15 @@ fn has_entries<D: Disk>(directory: &Directory<D>, mode: OpenMode) -> Result<bool
     Ok(contents.last.is_some())
 }
 
-/// Reads what the state says of the cluster; `None` on a spare, and before the cluster's first
-/// command.
+/// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the state
+/// back behind this node's admission, the log adds the entries up to there. They are committed.
 ///
 /// # Errors
 /// When the state cannot be opened.
 fn read_roster<D: Disk>(
     directory: &Directory<D>,
     record: &NodeRecord,
+    parts: &IdentityParts,
 ) -> Result<Option<Roster>, StartError> {
     if !record.holds_log {
         return Ok(None);
@@ -269,9 +269,49 @@ fn read_roster<D: Disk>(
     let place = Databases::new(directory.path(), directory.disk().vfs());
     place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
     // Held open, as readers need a writer beside them.
-    let _writer = State::open(&place, OpenMode::MustExist)?;
+    let mut state = State::open(&place, OpenMode::MustExist)?;
     let roster = Reader::open(&place)?.roster()?;
-    Ok(Some(roster).filter(|roster| roster.cluster.is_some()))
+    let admitted = certified(parts).map_or(LogIndex(0), |own| own.admitted);
+    if roster.applied >= admitted {
+        return Ok(Some(roster));
+    }
+    let log = SurvivingLog::examine(directory, &place);
+    let later = log.and_then(|log| log.roster(&place, &mut state, admitted));
+    // Raft reports a log that cannot be read.
+    Ok(Some(later.unwrap_or(roster)))
+}
+
+/// Who the node's certificate says that it is.
+fn certified(parts: &IdentityParts) -> Option<PeerIdentity> {
+    let [own, _] = parts.certificates.as_ref()?;
+    PeerIdentity::from_certificate(own).ok()
+}
+
+/// The view with which a node has created its cluster. `None` if it has joined one.
+fn first_view(
+    record: &NodeRecord,
+    parts: &IdentityParts,
+    config: &NodeConfig,
+) -> Option<MemberView> {
+    let own = certified(parts).filter(|own| own.admitted == LogIndex(0))?;
+    let [_, issuer] = parts.certificates.clone()?;
+    let member = store::Member {
+        name: record.name.clone(),
+        key_hash: stored_hash(own.key.hash()),
+        ..first_member(own.node, config)
+    };
+    let mut view = MemberView::empty(own.cluster, own.epoch, vec![issuer]);
+    view.members.insert(own.node, member);
+    Some(view)
+}
+
+/// The row of the node that creates a cluster, without its key.
+fn first_member(node: NodeId, config: &NodeConfig) -> store::Member {
+    store::Member {
+        id: node.0,
+        role: store::Role::Voter.into(),
+        ..as_member(config)
+    }
 }
 
 /// The member view that the state has.
@@ -297,8 +337,7 @@ pub(super) fn record_from_state(
     let cluster = roster.cluster.as_ref()?;
     let key = parts.key.as_ref();
     let key_hash = key.map(|key| stored_hash(key.public().hash()));
-    let certificate = parts.certificates.as_ref();
-    let named = certificate.and_then(|[own, _]| PeerIdentity::from_certificate(own).ok());
+    let named = certified(parts);
     let is_own = |row: &&store::Member| {
         key_hash.as_ref() == Some(&row.key_hash) || named.is_some_and(|own| own.node.0 == row.id)
     };

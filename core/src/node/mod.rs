@@ -244,7 +244,7 @@ impl<R: Runtime> Node<R> {
             None => directory.enter()?,
         };
         let origin = match found {
-            Some(record) => StartingNode::resume::<R>(&directory, record)?,
+            Some(record) => StartingNode::resume::<R>(&directory, record, &config)?,
             None => StartingNode::found::<R>(&directory, &config)?,
         };
         let identity = origin.record.identity;

@@ -79,6 +79,12 @@ pub enum RecoverError {
     /// It holds no data.
     #[error("{0} is a spare: it holds no copy of the data to go on with")]
     NoData(String),
+    /// The cluster's first command has not reached this node's disk.
+    #[error(
+        "this node ended in the first moment of its cluster or of its join, so no other member relies on its data. \
+         If it has created the cluster, start it. If it has joined one, recover with another survivor"
+    )]
+    NoCluster,
     /// Another survivor has more.
     #[error("{node} has a newer copy (term {}, index {}; here term {}, index {}): recover there", .theirs.term, .theirs.index, .ours.term, .ours.index)]
     Older {
@@ -219,10 +225,13 @@ impl<R: Runtime> Patient<R> {
         let lock = directory.enter()?;
         let place = Databases::new(directory.path(), directory.disk().vfs());
         place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
-        let state = State::open(&place, OpenMode::MustExist)?;
+        let mut state = State::open(&place, OpenMode::MustExist)?;
         let log = SurvivingLog::examine(&directory, &place)?;
         let extent = log.extent(&place, state.applied().log_id)?;
-        let roster = Reader::open(&place)?.roster()?;
+        let roster = log.roster(&place, &mut state, LogIndex(u64::MAX))?;
+        if roster.cluster.is_none() {
+            return Err(RecoverError::NoCluster);
+        }
         let files = IdentityFiles::new(directory.disk().clone(), directory.path());
         let parts = files.parts().map_err(|error| directory.io(error))?;
         let record = match record {
@@ -368,8 +377,7 @@ impl<R: Runtime> Patient<R> {
         let mut state = State::open(&self.place, OpenMode::MustExist)?;
         self.log.apply_to(&self.place, &mut state)?;
         let log_mode = self.log.replace(&self.directory, &mut state)?;
-        // Read again: the log may contain changes of members, and an earlier recovery that was cut
-        // off.
+        // The log may contain an earlier recovery that was cut off.
         let roster = Reader::open(&self.place)?.roster()?;
         let known = roster.cluster.as_ref().map_or(0, |cluster| cluster.epoch);
         let epoch = epoch_after::<R>(me.epoch.0.max(known));

@@ -6,12 +6,13 @@
 
 use super::recover::RecoverError;
 use super::survivor::Extent;
+use crate::ids::LogIndex;
 use crate::proto::store;
 use crate::raft::convert;
 use crate::raft::journal::{self, Contents, Journal, JournalReader};
 use crate::raft::types::{Entry, LogId};
 use crate::runtime::{Disk, Found};
-use crate::state::{Durability, State, decode};
+use crate::state::{Batch, Durability, Roster, State, StateError, decode};
 use crate::storage::data_dir::Directory;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
@@ -139,17 +140,33 @@ impl SurvivingLog {
         let applied = state.applied().log_id;
         self.read_behind(place, applied, |page| {
             let mut batch = state.begin()?;
-            for entry in page {
-                let id = convert::log_id_out(&entry.log_id);
-                let command = entry.payload.command.map(|bytes| decode(id, bytes));
-                let command = command.transpose()?;
-                let membership = entry.payload.membership.as_ref();
-                let membership = membership.map(convert::membership_out);
-                batch.apply(id, command.as_ref(), membership.as_ref())?;
-            }
+            page.into_iter()
+                .try_for_each(|entry| apply(&mut batch, entry))?;
             batch.commit(Durability::Lazy)?;
             Ok(())
         })
+    }
+
+    /// The cluster's tables as they will be when the log is applied up to the entry `last`. The
+    /// state is left as it is. After a loss of power it may lack members that the log has.
+    ///
+    /// # Errors
+    /// When the state does not take an entry, or the disk fails.
+    pub(super) fn roster(
+        &self,
+        place: &Databases,
+        state: &mut State,
+        last: LogIndex,
+    ) -> Result<Roster, RecoverError> {
+        let applied = state.applied().log_id;
+        let mut batch = state.begin()?;
+        self.read_behind(place, applied, |page| {
+            let mut wanted = page
+                .into_iter()
+                .filter(|entry| entry.log_id.index <= last.0);
+            Ok(wanted.try_for_each(|entry| apply(&mut batch, entry))?)
+        })?;
+        Ok(batch.roster()?)
     }
 
     /// Removes a damaged log after `state` has taken what could be read. Returns how the log is to
@@ -197,6 +214,16 @@ impl SurvivingLog {
             }
         }
     }
+}
+
+fn apply(batch: &mut Batch<'_>, entry: Entry) -> Result<(), StateError> {
+    let id = convert::log_id_out(&entry.log_id);
+    let command = entry.payload.command.map(|bytes| decode(id, bytes));
+    let command = command.transpose()?;
+    let membership = entry.payload.membership.as_ref();
+    let membership = membership.map(convert::membership_out);
+    batch.apply_without_answer(id, command.as_ref(), membership.as_ref())?;
+    Ok(())
 }
 
 /// The result of something that a damaged database does not give. `None` for damage.

@@ -18,7 +18,7 @@ use super::counters::{self, Counters};
 use super::error::{Rejection, StateError};
 use super::feed::{FeedWriter, LeaseChange, Published};
 use super::keyspace::Keyspace;
-use super::reader::Lease;
+use super::reader::{Lease, Roster};
 use super::response::{Response, SystemResponse};
 use super::{State, auth_tables, cluster_tables, command, compact, lease, validate};
 use crate::ids::{LeaseId, Revision};
@@ -181,6 +181,11 @@ impl<'s> Batch<'s> {
     /// They may be published after the commit.
     pub fn take_events(&mut self) -> Vec<RevisionEvents> {
         std::mem::take(&mut self.events)
+    }
+
+    /// The cluster's own tables, with the entries of this batch.
+    pub fn roster(&self) -> Result<Roster, StateError> {
+        Roster::read(self.connection, self.counters)
     }
 
     /// Whether members, tokens, trusted CAs or the epoch may have changed.

@@ -120,6 +120,19 @@ pub struct Roster {
     pub trusted: Vec<Bytes>,
 }
 
+impl Roster {
+    pub(super) fn read(connection: &Connection, counters: &Counters) -> Result<Self, StateError> {
+        Ok(Self {
+            applied: counters.log_id.map_or(LogIndex(0), |id| LogIndex(id.index)),
+            clock: WallTime::from_millis(counters.clock),
+            cluster: cluster_tables::cluster(connection)?,
+            members: cluster_tables::members(connection)?,
+            tombstones: cluster_tables::tombstones(connection)?,
+            trusted: cluster_tables::trusted(connection)?,
+        })
+    }
+}
+
 impl Reader {
     /// Opens a connection to a state database. A [`State`](super::State) must have opened it
     /// before.
@@ -226,17 +239,7 @@ impl Reader {
 
     /// The cluster's own tables, all as of one applied entry.
     pub fn roster(&self) -> Result<Roster, StateError> {
-        self.at_one_state(|connection| {
-            let counters = Counters::read(connection)?;
-            Ok(Roster {
-                applied: counters.log_id.map_or(LogIndex(0), |id| LogIndex(id.index)),
-                clock: WallTime::from_millis(counters.clock),
-                cluster: cluster_tables::cluster(connection)?,
-                members: cluster_tables::members(connection)?,
-                tombstones: cluster_tables::tombstones(connection)?,
-                trusted: cluster_tables::trusted(connection)?,
-            })
-        })
+        self.at_one_state(|connection| Roster::read(connection, &Counters::read(connection)?))
     }
 
     /// Number of existing keys.

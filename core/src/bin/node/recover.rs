@@ -226,9 +226,10 @@ fn refusal(error: RecoverError) -> Failure {
         | RecoverError::Nameless(_)
         | RecoverError::Alive { .. }
         | RecoverError::CannotReturn { .. } => Exit::Refused,
-        RecoverError::Node(_) | RecoverError::NoData(_) | RecoverError::Hole { .. } => {
-            Exit::DataDirectory
-        }
+        RecoverError::Node(_)
+        | RecoverError::NoData(_)
+        | RecoverError::NoCluster
+        | RecoverError::Hole { .. } => Exit::DataDirectory,
         RecoverError::State(_) => Exit::Failed,
     };
     Failure::new(exit, error.to_string())
