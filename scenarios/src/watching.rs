@@ -25,10 +25,10 @@ use quorate::proto::etcdserverpb::{
 use quorate::proto::mvccpb::{Event, event::EventType};
 use quorate::runtime::{Runtime, timeout};
 use quorate::transport::{Channel, LongLived};
-use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::check::watch::{
     Begin, Change, ChangeKind, Response, Sent, Watch, watches,
 };
+use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::Value;
 use quorate_sim::cluster::client_channel;
 use quorate_sim::host::HostId;
@@ -65,6 +65,26 @@ pub struct Followed {
     pub lists: Vec<Listing>,
     /// The revision up to which each watcher was told everything.
     last: [i64; WATCHERS.len()],
+    /// Whether it was sent changes that were not newer than `last`. Then the client gives up: a node
+    /// that repeats itself without end would keep the run from ending.
+    has_given_up: bool,
+}
+
+impl Followed {
+    /// Notes a response to a watcher, whose events are kept in the stream at `place`.
+    fn note(&mut self, watcher: usize, place: usize, response: &Response) {
+        let reached = match response {
+            Response::Changes(changes) => {
+                let revisions = changes.iter().map(|sent| sent.change.revision);
+                let newest = revisions.max().unwrap_or_default();
+                self.has_given_up |= newest <= self.last[watcher];
+                newest
+            }
+            Response::Progress(revision) => *revision,
+        };
+        self.last[watcher] = self.last[watcher].max(reached);
+        self.streams[place].responses.push(response.clone());
+    }
 }
 
 /// All keys at one revision: the revision in which each was written, and its value.
@@ -149,17 +169,18 @@ impl Follower {
         self.followed().lists.len() as u64
     }
 
-    /// Watches until the machine of the clients is gone.
+    /// Watches until the machine of the clients is gone, or a node repeats itself.
     pub async fn follow<R: Runtime>(self) {
         if let Some(node) = self.node() {
             let channel = channel::<R>(node);
-            loop {
+            while !self.followed().has_given_up {
                 // Why a stream ended does not matter: the next one begins where it was.
                 let _ = self.stream(node, &channel).await;
                 R::sleep(PAUSE).await;
             }
         }
-        for node in self.nodes.iter().cycle() {
+        let nodes = self.nodes.iter().cycle();
+        for node in nodes.take_while(|_| !self.followed().has_given_up) {
             let channel = channel::<R>(*node);
             let _ = timeout::<R, _>(STAYS, self.stream(*node, &channel)).await;
             R::sleep(STAYS_AWAY).await;
@@ -192,20 +213,15 @@ impl Follower {
                 continue;
             }
             let response = response(&answer);
-            let reached = match &response {
-                Response::Changes(changes) => {
-                    let revisions = changes.iter().map(|sent| sent.change.revision);
-                    revisions.max().unwrap_or_default()
-                }
-                Response::Progress(revision) => *revision,
-            };
             // Progress without an id is that of the whole stream.
             let meant = watcher.map_or(0..WATCHERS.len(), |watcher| watcher..watcher + 1);
             for watcher in meant {
                 if let Some(place) = places[watcher] {
-                    followed.last[watcher] = followed.last[watcher].max(reached);
-                    followed.streams[place].responses.push(response.clone());
+                    followed.note(watcher, place, &response);
                 }
+            }
+            if followed.has_given_up {
+                break;
             }
         }
         Ok(())
@@ -338,6 +354,15 @@ pub fn judge(watched: &Watched) -> Report {
     let Some(truth) = &watched.truth else {
         return Report::unknown("the changes were not read after the run");
     };
+    let streams = watched
+        .followed
+        .iter()
+        .flat_map(|followed| &followed.streams);
+    let told = watches(truth, &streams.cloned().collect::<Vec<_>>());
+    // Before silence, because a client that has given up is silent too.
+    if told.verdict == Verdict::Fail {
+        return told;
+    }
     if !watched.silent.is_empty() {
         let silent = watched.silent.iter().map(ToString::to_string);
         let nodes = silent.collect::<Vec<_>>().join(", ");
@@ -356,11 +381,7 @@ pub fn judge(watched: &Watched) -> Report {
         return Report::fail(format!("the list at revision {revision} is wrong"))
             .with_witness([format!("{:?} instead of {:?}", wrong.keys, expected.keys)]);
     }
-    let streams = watched
-        .followed
-        .iter()
-        .flat_map(|followed| &followed.streams);
-    watches(truth, &streams.cloned().collect::<Vec<_>>()).with("lists", lists.count())
+    told.with("lists", lists.count())
 }
 
 /// All keys at a revision, as the changes have made them.
@@ -380,8 +401,6 @@ fn listed(truth: &[Change], revision: i64) -> Listing {
 
 #[cfg(test)]
 mod tests {
-    use quorate_jepsen_style::check::Verdict;
-
     use super::*;
 
     fn change(revision: i64) -> Change {
@@ -428,6 +447,22 @@ mod tests {
         };
         assert_eq!(judge(&silent).verdict, Verdict::Fail);
         assert_eq!(judge(&Watched::default()).verdict, Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_client_gives_up_at_the_first_repeated_change_and_the_verdict_names_it() {
+        let mut watched = watched(&[2, 3, 4, 5, 5]);
+        let followed = &mut watched.followed[0];
+        let responses = std::mem::take(&mut followed.streams[0].responses);
+        for response in &responses {
+            assert!(!followed.has_given_up);
+            followed.note(0, 0, response);
+        }
+        assert!(followed.has_given_up);
+        let repeated = judge(&watched);
+        assert_eq!(repeated.verdict, Verdict::Fail);
+        watched.silent.push(HostId::new(1));
+        assert_eq!(judge(&watched), repeated);
     }
 
     #[test]
