@@ -5,6 +5,9 @@
 //! only etcd 3.5 and earlier have. The order of equal keys in a sorted range is undefined, and etcd
 //! 3.7 leaves out the leases of answers with keys only. So ranges are sorted by key here, and none
 //! has keys only.
+//!
+//! One difference is intended. A stream with a sort target and no order is refused here. etcd 3.7
+//! answers it with other keys than it gives for the same request as a `Range`.
 
 use std::io;
 
@@ -14,6 +17,7 @@ use bytes::Bytes;
 use libtest_mimic::Failed;
 use quorate::proto::etcdserverpb::compare::TargetUnion;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
+use quorate::proto::etcdserverpb::range_request::SortTarget;
 use quorate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
     request_op,
@@ -21,7 +25,7 @@ use quorate::proto::etcdserverpb::{
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::draw;
 use super::kv::{Answer, Request, flat_request};
@@ -57,7 +61,37 @@ pub(crate) async fn compare(pair: &mut Pair, seed: u8) -> Result<(), Failed> {
     if answered < REQUESTS / 2 {
         return Err(format!("only {answered} requests were answered in JSON").into());
     }
-    pair.check_coverage(&["Range"], 50)
+    pair.check_coverage(&["Range"], 50)?;
+    sorted_stream(pair).await
+}
+
+/// Checks the intended difference, and that its reason still holds.
+async fn sorted_stream(pair: &mut Pair) -> Result<(), Failed> {
+    let [etcd, ours] = pair.nodes().await?;
+    let mut kv = KvClient::new(etcd.channel.clone());
+    for number in (0..100).rev() {
+        let put = PutRequest {
+            key: format!("sorted/{number:02}").into(),
+            ..PutRequest::default()
+        };
+        kv.put(put).await?;
+    }
+    let range = RangeRequest {
+        key: "sorted/".into(),
+        range_end: "sorted0".into(),
+        sort_target: SortTarget::Mod.into(),
+        ..RangeRequest::default()
+    };
+    let whole = kv.range(range.clone()).await?.into_inner().kvs;
+    let pieces = streamed(&etcd, &range).await?.kvs;
+    eprintln!("etcd streams {} of {} keys", pieces.len(), whole.len());
+    if pieces == whole {
+        return Err("etcd streams a sorted range correctly now, and so should ours".into());
+    }
+    match streamed(&ours, &range).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(()),
+        other => Err(format!("ours does not refuse a sorted stream: {other:?}").into()),
+    }
 }
 
 fn simplify(range: &mut RangeRequest) {

@@ -228,6 +228,11 @@ pub(crate) async fn a_disk_that_is_full_to_the_last_byte_loses_nothing_and_is_re
         let value = get(&kv, &format!("key {index}")).await.unwrap();
         assert_eq!(value.map(|value| value.len()), Some(4096), "key {index}");
     }
+    eventually("each end of Raft and each return is one line", async || {
+        let lines = |words| place.said().matches(words).count();
+        lines("raft ended") > 0 && lines("raft ended") == lines("raft runs again")
+    })
+    .await;
     assert_eq!(node.stop(), Some(0));
 }
 

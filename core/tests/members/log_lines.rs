@@ -63,3 +63,19 @@ fn a_lost_leader_is_one_line_with_the_addresses_and_its_end_another() {
         world.logged(left, &["the leader was found"]) == 1
     });
 }
+
+#[test]
+fn a_leader_that_stops_names_its_successor() {
+    let names = ["a", "b", "c"];
+    let mut world = World::cluster(&names);
+    let status = world.status("a");
+    let leads = |name: &&str| node(&status, name)["id"] == status["leader"];
+    let leader = *names.iter().find(|name| leads(name)).expect("one leads");
+    assert_eq!(world.stop(leader), Some(0));
+    let others = names.iter().filter(|name| **name != leader);
+    let named = others.map(|name| {
+        let heir = format!("heir=\"{name}\"");
+        world.logged(leader, &["leadership transferred", &heir])
+    });
+    assert_eq!(named.sum::<usize>(), 1, "{}", world.log(leader));
+}
