@@ -67,9 +67,7 @@ where
         let answer = call(message).await?;
         // The message must not outlive its permit.
         drop(room);
-        let encoded = limits.answers().encode::<R>(&answer, holding).await;
-        // The call has had its effect. "Too many requests" would tell the client that it had none.
-        encoded.map_err(|_no_memory| Status::from(EtcdError::Timeout))
+        limits.answers().encode::<R>(&answer, holding).await
     };
     match answered.await {
         Ok(message) => respond(message),
@@ -279,11 +277,7 @@ pub(super) fn respond_stream<R: Runtime, A: Outgoing + 'static>(
     let (room, connection) = (Arc::clone(limits.answers()), Arc::clone(holding));
     let encoded = answers.then(move |answer| {
         let (room, connection) = (Arc::clone(&room), Arc::clone(&connection));
-        async move {
-            let encoded = room.encode::<R>(&answer?, &connection).await;
-            // With this code etcd's clients resume their watches. With another they give them up.
-            encoded.map_err(|status| Status::unavailable(status.message()))
-        }
+        async move { room.encode::<R>(&answer?, &connection).await }
     });
     let frames = stream::unfold(Some(Box::pin(encoded)), async |encoded| {
         let mut encoded = encoded?;

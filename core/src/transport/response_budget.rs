@@ -20,6 +20,11 @@ use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::{Instant, Runtime};
 
+/// The error in place of a response that gets no memory. After this one etcd's clients repeat a
+/// read, resume a watch, and know that a write may have been applied. "Too many requests" would end
+/// the first two, and deny the write.
+const NO_MEMORY: EtcdError = EtcdError::Timeout;
+
 /// Bytes of responses, over all connections.
 #[derive(Debug)]
 pub(super) struct Answers {
@@ -100,11 +105,11 @@ impl Answers {
     async fn wait<R: Runtime>(&self, mut turn: Turn) -> Result<(), EtcdError> {
         for _ in 0..self.patience {
             match within::<R, _>(Some(self.interval), &mut turn).await {
-                Ok(turn) => return turn.map_err(|_dropped| EtcdError::TooManyRequests),
+                Ok(turn) => return turn.map_err(|_dropped| NO_MEMORY),
                 Err(_elapsed) => self.sweep_if_due(R::now()),
             }
         }
-        Err(EtcdError::TooManyRequests)
+        Err(NO_MEMORY)
     }
 
     fn sweep_if_due(&self, now: Instant) {

@@ -7,7 +7,8 @@
 //! * **Modest clients have a reserve** beside the budget. One greedy client cannot delay them.
 //! * **A client that reads nothing is cut** while others wait, and so is one that reads too slowly.
 //! * **A full queue drops old responses of large clients**, and never a newcomer. A client is a
-//!   connection. Hundreds that do not read can fill the queue before they are cut.
+//!   connection. Hundreds that do not read can fill the queue before they are cut. A large response
+//!   in the middle of such a burst looks like theirs. If it is dropped, its client asks again.
 //!
 //! Small responses could overtake a large one for ever. So the budget goes to no other response
 //! while one starves.
@@ -34,6 +35,8 @@ const WAITING_BUDGETS: usize = 4;
 pub(super) const STALLED_SWEEPS: u32 = 4;
 /// A response starves when it has waited during this many sweeps.
 const STARVING_SWEEPS: u32 = 2 * STALLED_SWEEPS;
+/// After this many sweeps a starving response no longer gives way to larger ones.
+const STARVED_SWEEPS: u32 = 3 * STARVING_SWEEPS;
 
 /// All counted responses of a node.
 #[derive(Debug)]
@@ -187,15 +190,15 @@ impl Ledger {
         heaviest.map(|(ticket, _)| *ticket)
     }
 
-    /// Of the responses that have waited too long, the largest starves. Among equals the oldest
-    /// does.
+    /// Chooses among the responses that have waited too long. The largest goes first, so that it
+    /// does not wait for a whole burst of small ones. Among equals the oldest does.
     fn find_starving(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.sweeps += 1;
         }
         let starving = (self.waiting.iter())
             .filter(|(_, waiting)| waiting.sweeps >= STARVING_SWEEPS)
-            .max_by_key(|(ticket, waiting)| (waiting.claim.bytes, ticket.number));
+            .max_by_key(|(ticket, waiting)| (waiting.urgency(), ticket.number));
         self.starving = starving.map(|(ticket, _)| *ticket);
         self.serve_waiting();
     }
@@ -253,6 +256,15 @@ impl Ledger {
         match pool {
             Pool::Common => &mut self.common_bytes,
             Pool::Reserve => &mut self.reserve_bytes,
+        }
+    }
+}
+
+impl Waiting {
+    const fn urgency(&self) -> usize {
+        match self.sweeps >= STARVED_SWEEPS {
+            true => usize::MAX,
+            false => self.claim.bytes,
         }
     }
 }

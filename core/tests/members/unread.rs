@@ -12,7 +12,7 @@ use quorate::proto::etcdserverpb::{
 };
 use quorate::runtime::tokio::TokioRuntime;
 use quorate::transport::{Channel, LongLived, PlainDial, Windows};
-use tonic::{Request, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use super::clients;
 use super::world::{World, block_on, options};
@@ -101,16 +101,23 @@ fn fill_the_memory_of_responses(node: &str, connections: usize) {
         for key in ["key1", "key2", "key3", "key"] {
             kv.put(put_at(key, 1 << 20)).await.unwrap();
         }
-        // Events of the last write are queued by the time that this one is answered.
-        kv.put(put_at("other", 1)).await.unwrap();
+        // etcd's clients repeat a read that is unavailable. Only a burst of many connections can
+        // push one out of the queue, and this burst is over after two times.
+        let mut repeats = if connections > 1 { 0..3 } else { 0..0 };
         for (range_end, keys) in [("kez", 4), ("", 1)].repeat(5) {
-            let mut request = Request::new(RangeRequest {
-                key: "key".into(),
-                range_end: range_end.into(),
-                ..RangeRequest::default()
-            });
-            request.set_timeout(Duration::from_secs(60));
-            let answer = kv.range(request).await.unwrap().into_inner();
+            let answer = loop {
+                let mut request = Request::new(RangeRequest {
+                    key: "key".into(),
+                    range_end: range_end.into(),
+                    ..RangeRequest::default()
+                });
+                request.set_timeout(Duration::from_secs(60));
+                match kv.range(request).await {
+                    Err(status)
+                        if status.code() == Code::Unavailable && repeats.next().is_some() => {}
+                    answer => break answer.unwrap().into_inner(),
+                }
+            };
             assert_eq!(answer.kvs.len(), keys);
         }
         kv.put(put_at("quiet", 1 << 20)).await.unwrap();

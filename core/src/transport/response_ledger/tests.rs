@@ -154,6 +154,22 @@ fn small_responses_do_not_overtake_a_large_one_for_ever() {
     assert_eq!(large.try_recv(), Ok(()));
 }
 
+#[test]
+fn large_responses_do_not_overtake_a_smaller_one_for_ever() {
+    let mut ledger = ledger();
+    let mut held = holds(&mut ledger, BUDGET, &Arc::default());
+    let mut smaller = waits(&mut ledger, 1_000, &Arc::default());
+    for _ in 0..STARVED_SWEEPS / STARVING_SWEEPS {
+        assert_eq!(smaller.try_recv(), Err(TryRecvError::Empty));
+        let (next, _turn) = ledger.enter(BUDGET, &Arc::default());
+        for _ in 0..STARVING_SWEEPS {
+            ledger.sweep();
+        }
+        ledger.leave(std::mem::replace(&mut held, next));
+    }
+    assert_eq!(smaller.try_recv(), Ok(()));
+}
+
 proptest! {
     #[test]
     fn bounds_hold_and_everything_comes_back(
