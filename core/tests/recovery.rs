@@ -472,6 +472,7 @@ async fn a_first_node_whose_log_names_no_cluster_is_told_to_start_and_does() {
         refused.contains("created the cluster, start it"),
         "{refused}"
     );
+    assert!(refused.ends_with("--other first=0:0"), "{refused}");
     prebuilt::stop(start_until_it_has(&directory, 1).await).await;
 }
 

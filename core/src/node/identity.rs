@@ -275,10 +275,11 @@ fn read_roster<D: Disk>(
     if roster.applied >= admitted {
         return Ok(Some(roster));
     }
-    let log = SurvivingLog::examine(directory, &place);
-    let later = log.and_then(|log| log.roster(&place, &mut state, admitted));
-    // Raft reports a log that cannot be read.
-    Ok(Some(later.unwrap_or(roster)))
+    match SurvivingLog::examine(directory, &place) {
+        Ok(log) => Ok(Some(log.roster(&place, &mut state, admitted)?)),
+        // Raft reports a log that cannot be read.
+        Err(_) => Ok(Some(roster)),
+    }
 }
 
 /// Who the node's certificate says that it is.

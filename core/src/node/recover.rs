@@ -29,6 +29,7 @@ use super::known_members::view_of;
 use super::next_epoch::{Successor, admission, epoch_after, recovery};
 use super::own_entries::{self, OwnEntryError};
 use super::surviving_log::SurvivingLog;
+use super::survivor::other_members;
 pub use super::survivor::{Extent, Heard, OtherMember, Survivor, judge};
 use crate::ids::{Epoch, Identity, LogIndex, NodeId};
 use crate::join::clock_skew::{check_clock, compare_clock};
@@ -79,12 +80,17 @@ pub enum RecoverError {
     /// It holds no data.
     #[error("{0} is a spare: it holds no copy of the data to go on with")]
     NoData(String),
-    /// The cluster's first command has not reached this node's disk.
+    /// The node ended before the cluster's first command was on its disk.
     #[error(
-        "this node ended in the first moment of its cluster or of its join, so no other member relies on its data. \
-         If it has created the cluster, start it. If it has joined one, recover with another survivor"
+        "this copy ends before the first command of its cluster. If this node has created the cluster, start it. \
+         If it has joined one, recover with another survivor, and add there: --other {name}={}:{}", .extent.term, .extent.index
     )]
-    NoCluster,
+    NoCluster {
+        /// The node's name, or a placeholder if that is lost.
+        name: String,
+        /// The extent of its copy.
+        extent: Extent,
+    },
     /// Another survivor has more.
     #[error("{node} has a newer copy (term {}, index {}; here term {}, index {}): recover there", .theirs.term, .theirs.index, .ours.term, .ours.index)]
     Older {
@@ -228,10 +234,14 @@ impl<R: Runtime> Patient<R> {
         let mut state = State::open(&place, OpenMode::MustExist)?;
         let log = SurvivingLog::examine(&directory, &place)?;
         let extent = log.extent(&place, state.applied().log_id)?;
-        let roster = log.roster(&place, &mut state, LogIndex(u64::MAX))?;
-        if roster.cluster.is_none() {
-            return Err(RecoverError::NoCluster);
-        }
+        let committed = log.roster(&place, &mut state, log.committed())?;
+        let logged = log.roster(&place, &mut state, LogIndex(u64::MAX))?;
+        // A change of members that is not committed may never have happened for the others.
+        let mut rosters = [&committed, &logged].into_iter();
+        let Some(roster) = rosters.find(|roster| roster.cluster.is_some()).cloned() else {
+            let name = record.map_or_else(|_lost| "NAME".to_owned(), |record| record.name);
+            return Err(RecoverError::NoCluster { name, extent });
+        };
         let files = IdentityFiles::new(directory.disk().clone(), directory.path());
         let parts = files.parts().map_err(|error| directory.io(error))?;
         let record = match record {
@@ -240,15 +250,7 @@ impl<R: Runtime> Patient<R> {
                 record_from_state(&roster, &parts, name).ok_or_else(|| nameless(&roster))?
             }
         };
-        let others = roster.members.iter();
-        let others = others
-            .filter(|row| row.id != record.identity.node.0)
-            .map(|row| OtherMember {
-                node: NodeId(row.id),
-                name: row.name.clone(),
-                holds_data: row.role() != Role::Spare,
-            })
-            .collect();
+        let others = other_members(&record, roster.members.iter().chain(&logged.members));
         let voters = roster.members.iter();
         let voters = voters
             .filter(|row| row.role == i32::from(Role::Voter))

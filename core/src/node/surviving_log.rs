@@ -147,26 +147,36 @@ impl SurvivingLog {
         })
     }
 
-    /// The cluster's tables as they will be when the log is applied up to the entry `last`. The
-    /// state is left as it is. After a loss of power it may lack members that the log has.
+    /// The last entry that is known to be committed.
+    pub(super) fn committed(&self) -> LogIndex {
+        let contents = self.contents.as_ref();
+        let committed = contents.and_then(|contents| contents.committed);
+        LogIndex(committed.map_or(0, |id| id.index))
+    }
+
+    /// The cluster's tables as they will be when the log is applied up to the entry `last`. After a
+    /// loss of power the state may lack members that the log has. The state is left as it is.
+    ///
+    /// If the entries cannot be applied, these are the state's own tables. That error is reported
+    /// when they are applied for good.
     ///
     /// # Errors
-    /// When the state does not take an entry, or the disk fails.
+    /// When the state cannot be read.
     pub(super) fn roster(
         &self,
         place: &Databases,
         state: &mut State,
         last: LogIndex,
-    ) -> Result<Roster, RecoverError> {
+    ) -> Result<Roster, StateError> {
         let applied = state.applied().log_id;
         let mut batch = state.begin()?;
-        self.read_behind(place, applied, |page| {
-            let mut wanted = page
-                .into_iter()
-                .filter(|entry| entry.log_id.index <= last.0);
+        let own = batch.roster()?;
+        let read = self.read_behind(place, applied, |page| {
+            let entries = page.into_iter();
+            let mut wanted = entries.filter(|entry| entry.log_id.index <= last.0);
             Ok(wanted.try_for_each(|entry| apply(&mut batch, entry))?)
-        })?;
-        Ok(batch.roster()?)
+        });
+        read.map_or(Ok(own), |()| batch.roster())
     }
 
     /// Removes a damaged log after `state` has taken what could be read. Returns how the log is to

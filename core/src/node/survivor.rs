@@ -1,10 +1,11 @@
 //! Decides whether a survivor of a lost quorum may go on alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::recover::RecoverError;
 use crate::ids::NodeId;
 use crate::membership::assessment::quorum;
+use crate::proto::store::{Member, Role};
 use crate::storage::data_dir::NodeRecord;
 
 /// How far a copy of the data goes; compared in this order.
@@ -54,6 +55,25 @@ pub struct Heard {
     pub node: NodeId,
     /// How far its log goes; none for a member without data.
     pub extent: Option<Extent>,
+}
+
+/// The members besides the survivor. `rows` may have several versions of a member, and it holds
+/// data if it does in any of them.
+pub(super) fn other_members<'r>(
+    own: &NodeRecord,
+    rows: impl Iterator<Item = &'r Member>,
+) -> Vec<OtherMember> {
+    let mut others = BTreeMap::new();
+    // A recovery that was cut off may have admitted the survivor under a new id.
+    for row in rows.filter(|row| row.id != own.identity.node.0 && row.name != own.name) {
+        let other = others.entry(row.id).or_insert_with(|| OtherMember {
+            node: NodeId(row.id),
+            name: row.name.clone(),
+            holds_data: false,
+        });
+        other.holds_data |= row.role() != Role::Spare;
+    }
+    others.into_values().collect()
 }
 
 /// Whether this survivor may go on alone. `given` are the extents that other survivors showed, and
@@ -234,5 +254,27 @@ mod tests {
             judge(&without_key, &[heard(1, 1)], &[], &[]),
             Err(RecoverError::CannotReturn { answering: 1 })
         ));
+    }
+
+    #[test]
+    fn a_member_holds_data_if_it_does_before_or_after_an_uncommitted_change() {
+        let own = survivor(1, 1).record;
+        let row = |id, name: &str, role: Role| Member {
+            id,
+            name: name.to_owned(),
+            role: role.into(),
+            ..Member::default()
+        };
+        let rows = [
+            row(2, "demoted", Role::Voter),
+            row(3, "promoted", Role::Spare),
+            row(4, "spare", Role::Spare),
+            row(2, "demoted", Role::Spare),
+            row(3, "promoted", Role::Voter),
+            row(9, &own.name, Role::Voter),
+        ];
+        let others = other_members(&own, rows.iter()).into_iter();
+        let others: Vec<_> = others.map(|one| (one.node.0, one.holds_data)).collect();
+        assert_eq!(others, [(2, true), (3, true), (4, false)]);
     }
 }

@@ -228,7 +228,7 @@ fn refusal(error: RecoverError) -> Failure {
         | RecoverError::CannotReturn { .. } => Exit::Refused,
         RecoverError::Node(_)
         | RecoverError::NoData(_)
-        | RecoverError::NoCluster
+        | RecoverError::NoCluster { .. }
         | RecoverError::Hole { .. } => Exit::DataDirectory,
         RecoverError::State(_) => Exit::Failed,
     };
