@@ -363,6 +363,9 @@ pub fn judge(watched: &Watched) -> Report {
     if told.verdict == Verdict::Fail {
         return told;
     }
+    if watched.followed.iter().any(|one| one.has_given_up) {
+        return Report::fail("a watcher was sent a response without a new change");
+    }
     if !watched.silent.is_empty() {
         let silent = watched.silent.iter().map(ToString::to_string);
         let nodes = silent.collect::<Vec<_>>().join(", ");
@@ -463,6 +466,13 @@ mod tests {
         assert_eq!(repeated.verdict, Verdict::Fail);
         watched.silent.push(HostId::new(1));
         assert_eq!(judge(&watched), repeated);
+    }
+
+    #[test]
+    fn a_client_that_has_given_up_fails_the_run_even_if_the_checker_finds_nothing() {
+        let mut watched = watched(&[2, 3, 4, 5]);
+        watched.followed[0].note(0, 0, &Response::Changes(Vec::new()));
+        assert_eq!(judge(&watched).verdict, Verdict::Fail);
     }
 
     #[test]
