@@ -114,7 +114,6 @@ impl<R: Runtime> RoleTransition<R> {
         R::observe(|| Event::Recovered {
             path: "raft started again",
         });
-        tracing::info!("raft runs again");
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use super::log::Log;
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use super::state_machine::Progress;
-use super::stores::LAYOUTS;
+use super::stores::{LAYOUTS, cause_of};
 use super::types::{Metrics, NodeRaft, term_of};
 use crate::proto::{peer, store};
 use crate::runtime::{Event, Runtime, timeout};
@@ -151,7 +151,7 @@ fn end_of<R: Runtime>(raft: &NodeRaft<R>) -> Option<String> {
     let mut metrics = raft.metrics();
     let state = metrics.borrow_and_update().running_state.clone();
     match state {
-        Err(error) => Some(error.to_string()),
+        Err(error) => Some(cause_of(error)),
         Ok(()) => match metrics.changed().now_or_never() {
             Some(Err(_)) => Some("raft has panicked; the reason is in the log".to_owned()),
             Some(Ok(())) | None => None,

@@ -73,10 +73,7 @@ impl StartError {
     }
 
     pub(super) fn raft(error: impl std::fmt::Display) -> Self {
-        let error = error.to_string();
-        // openraft puts its own words and the names of types before our message.
-        let message = error.rsplit("std::io::error::Error: ").next();
-        Self::Raft(message.unwrap_or_default().to_owned())
+        Self::Raft(cause_of(error))
     }
 
     /// Tells apart what is wrong with the log and with the state when one cannot be applied to the
@@ -87,6 +84,13 @@ impl StartError {
             Err(error) => Self::raft(error),
         }
     }
+}
+
+/// The message of an error of openraft, without the structures and type names before our own words.
+pub(super) fn cause_of(error: impl std::fmt::Display) -> String {
+    let error = error.to_string();
+    let message = error.rsplit("std::io::error::Error: ").next();
+    message.unwrap_or_default().to_owned()
 }
 
 /// The open databases of a replica.

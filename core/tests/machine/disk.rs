@@ -233,6 +233,12 @@ pub(crate) async fn a_disk_that_is_full_to_the_last_byte_loses_nothing_and_is_re
         lines("raft ended") > 0 && lines("raft ended") == lines("raft runs again")
     })
     .await;
+    let said = place.said();
+    assert!(said.contains("the disk is full"), "{said}");
+    assert!(
+        !said.contains(" { ") && !said.contains("openraft"),
+        "{said}"
+    );
     assert_eq!(node.stop(), Some(0));
 }
 

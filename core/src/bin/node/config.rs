@@ -27,8 +27,9 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const DEFAULT_DRAIN: Duration = Duration::from_secs(3);
 /// Freed when the disk is full, so that requests in flight still fit.
 const RESERVE_BYTES: u64 = 32 * MIB;
-/// The library openraft warns at each failed heartbeat. We log a member that does not answer once.
-const DEFAULT_LOG_LEVEL: &str = "info,openraft=error";
+/// The library openraft logs each failed heartbeat, and each write after an error of the disk. We
+/// log such a condition once.
+const DEFAULT_LOG_LEVEL: &str = "info,openraft=off";
 const LONGEST_NAME: usize = 63;
 /// The kernel's limit of 108 bytes, less the terminating zero.
 const LONGEST_SOCKET_PATH: usize = 107;

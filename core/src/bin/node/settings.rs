@@ -109,7 +109,7 @@ pub(crate) struct Settings {
     /// How long a stopping node waits for requests in progress, in milliseconds [default: 3000]
     #[arg(long, env = "QUORATE_DRAIN_MS", value_name = "MS")]
     pub(crate) drain_ms: Option<u64>,
-    /// The log level, or levels by module as in info,quorate=debug [default: info,openraft=error]
+    /// The log level, or levels by module as in info,quorate=debug [default: info,openraft=off]
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
     /// The format of a log line [default: text]
