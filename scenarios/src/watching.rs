@@ -65,8 +65,8 @@ pub struct Followed {
     pub lists: Vec<Listing>,
     /// The revision up to which each watcher was told everything.
     last: [i64; WATCHERS.len()],
-    /// Whether it was sent changes that were not newer than `last`. Then the client gives up: a node
-    /// that repeats itself without end would keep the run from ending.
+    /// Whether it was sent changes that were not newer than `last`. Then the client gives up: a
+    /// node that repeats itself without end would keep the run from ending.
     has_given_up: bool,
 }
 

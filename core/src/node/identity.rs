@@ -253,8 +253,8 @@ fn has_entries<D: Disk>(directory: &Directory<D>, mode: OpenMode) -> Result<bool
     Ok(contents.last.is_some())
 }
 
-/// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the state
-/// back behind this node's admission, the log adds the entries up to there. They are committed.
+/// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the
+/// state back behind this node's admission, the log adds the committed entries up to there.
 ///
 /// # Errors
 /// When the state cannot be opened.
