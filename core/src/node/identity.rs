@@ -254,7 +254,8 @@ fn has_entries<D: Disk>(directory: &Directory<D>, mode: OpenMode) -> Result<bool
 }
 
 /// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the
-/// state back behind this node's admission, the log adds the committed entries up to there.
+/// state back behind the entry that gave this node its log, the log adds the entries up to there.
+/// They are committed.
 ///
 /// # Errors
 /// When the state cannot be opened.
@@ -272,11 +273,12 @@ fn read_roster<D: Disk>(
     let mut state = State::open(&place, OpenMode::MustExist)?;
     let roster = Reader::open(&place)?.roster()?;
     let admitted = certified(parts).map_or(LogIndex(0), |own| own.admitted);
-    if roster.applied >= admitted {
+    let known = admitted.max(record.elects_from);
+    if roster.applied >= known {
         return Ok(Some(roster));
     }
     match SurvivingLog::examine(directory, &place) {
-        Ok(log) => Ok(Some(log.roster(&place, &mut state, admitted)?)),
+        Ok(log) => Ok(Some(log.roster(&place, &mut state, known)?)),
         // Raft reports a log that cannot be read.
         Err(_) => Ok(Some(roster)),
     }

@@ -33,6 +33,11 @@ impl<D: Disk> RecordFile<D> {
         self.record().holds_log
     }
 
+    /// The index of the member view for which the log was created.
+    pub(super) fn log_created_at(&self) -> LogIndex {
+        self.record().elects_from
+    }
+
     /// Writes down whether this node has a log and a state.
     ///
     /// # Errors

@@ -13,7 +13,7 @@
 //!
 //! `identity.json` may itself be of an earlier time, if the disk has lost a write. So databases are
 //! never deleted because of this file alone: the leader has to say that the node is a spare, or
-//! wants a new log from it.
+//! wants a new log from it. A member view that is older than the log deletes nothing either.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,6 +133,8 @@ impl<R: Runtime> RoleTransition<R> {
             (true, false) => self.create_log().await,
             // The new databases could not be opened the first time.
             (true, true) if self.databases_are_new() => self.open_new_log().await,
+            // Every node joins as a spare. A view of that time may come back after damage.
+            (false, true) if view.index < self.record.log_created_at() => Ok(()),
             (false, true) => self.remove_log().await,
             (false, false) if is_told => self.remove_remains(),
             _ => Ok(()),
