@@ -12,6 +12,7 @@ mod measure;
 mod memory;
 mod move_leader;
 mod refusals;
+mod stale_view;
 mod unplugged;
 mod unread;
 mod world;

@@ -30,7 +30,8 @@ fn seeds(name: &str) -> &'static [u64] {
         "watches" => &[1, 5],
         // With 82 and 111 a fault strikes when the next leader is chosen.
         "leaders" => &[1, 2, 82, 111],
-        "rot" => &[4, 5, 6, 9],
+        // With the last one a new voter loses its state and its member view, on turmoil.
+        "rot" => &[4, 5, 6, 9, 53_000_157],
         // Together they show every kind of fault.
         "leases" | "locks" => &[1, 2, 3, 4],
         // With the last two the leader leaves twenty seconds after the heal, on turmoil.

@@ -1,0 +1,48 @@
+//! A disk that loses writes may bring back the member view with which a node has joined.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate::state::State;
+use quorate::storage::sqlite::{Databases, OpenMode};
+
+use super::world::{World, node};
+use crate::running::eventually;
+
+#[test]
+fn a_view_from_its_time_as_a_spare_takes_no_log_from_a_node() {
+    let mut world = World::new();
+    world.start("a", &["start", "--standbys", "0"]);
+    world.join("b", "a", &[]);
+    let directory = world.path("b");
+    let as_spare = fs::read(directory.join("members.view")).unwrap();
+    world.stop("a");
+    world.start("a", &["start", "--existing"]);
+    eventually("it has a log", || world.logged("b", &["holds data"]) == 1);
+    world.until("a", "it is a standby", |status| {
+        node(status, "b")["role"] == "standby"
+    });
+    super::put(&world, "b", "key", "value");
+    world.stop("b");
+    world.stop("a");
+
+    // Neither the state nor the commit index was synced, so nothing corrects the view.
+    for name in ["state.db", "state.db-wal", "state.db-shm"] {
+        let _ = fs::remove_file(directory.join(name));
+    }
+    let databases = Databases::new(&directory, None);
+    drop(State::open(&databases, OpenMode::CreateIfMissing).unwrap());
+    let log = rusqlite::Connection::open(directory.join("log.db")).unwrap();
+    let forgotten = log.execute("DELETE FROM fact WHERE name = 'committed'", []);
+    forgotten.unwrap();
+    drop(log);
+    fs::write(directory.join("members.view"), as_spare).unwrap();
+
+    world.start("b", &["start", "--existing"]);
+    // A node takes up its role as soon as it runs.
+    sleep(Duration::from_secs(1));
+    assert!(directory.join("log.db").exists(), "{}", world.log("b"));
+    world.start("a", &["start", "--existing"]);
+    assert_eq!(super::get(&world, "b", "key").as_deref(), Some("value"));
+}
