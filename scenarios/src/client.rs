@@ -18,7 +18,7 @@ use quorate::proto::etcdserverpb::{
     RangeResponse, RequestOp, ResponseHeader, TxnRequest,
 };
 use quorate::proto::mvccpb::KeyValue;
-use quorate::runtime::{Instant, Runtime};
+use quorate::runtime::Runtime;
 use quorate::transport::{Channel, was_not_sent};
 use quorate_jepsen_style::client::{Answer, Client, Pending};
 use quorate_jepsen_style::generator::Ask;
@@ -27,6 +27,7 @@ use quorate_sim::cluster::client_channel;
 use quorate_sim::host::HostId;
 use tonic::Status;
 
+use crate::calm::Calm;
 use crate::sessions::Session;
 use crate::workload::PREFIX;
 
@@ -46,15 +47,17 @@ pub struct EtcdClient<R: Runtime> {
     session: Session,
     nodes: Vec<HostId>,
     at: usize,
-    moves_from: Instant,
+    calm: Calm,
 }
 
 impl<R: Runtime> EtcdClient<R> {
-    /// A client of the node at `place` in `nodes`. It connects when it is first used. From
-    /// `moves_from` on it goes to the next node after a failed request, as clients with several
-    /// endpoints do, because its node may be a machine that never joins.
+    /// A client of the node at `place` in `nodes`. It connects when it is first used.
+    ///
+    /// While the cluster is disturbed, the client stays at its node, also on the wrong side of a
+    /// cut. In the `calm` it goes to the next node after a failed request, because its machine may
+    /// have left or may never join.
     #[must_use]
-    pub fn of(nodes: Vec<HostId>, place: usize, moves_from: Instant) -> Self {
+    pub fn of(nodes: Vec<HostId>, place: usize, calm: Calm) -> Self {
         let at = place % nodes.len();
         let channel = channel(nodes[at]);
         Self {
@@ -63,7 +66,7 @@ impl<R: Runtime> EtcdClient<R> {
             session: Session::default(),
             nodes,
             at,
-            moves_from,
+            calm,
         }
     }
 
@@ -154,7 +157,7 @@ impl<R: Runtime> Client for EtcdClient<R> {
                 }
             };
             let answer = answer.from_node(self.nodes[self.at].to_string());
-            if answer.outcome == Outcome::Failed && R::now() >= self.moves_from {
+            if answer.outcome == Outcome::Failed && self.calm.has_begun() {
                 self.move_on();
             }
             answer

@@ -14,6 +14,7 @@ use quorate_jepsen_style::history::{History, Outcome};
 use quorate_reports::{Counts, RunDocument, RunReport, text};
 use quorate_sim::seed::Seed;
 
+use crate::calm::is_answered_since;
 use crate::scenario::Scenario;
 use crate::watching::{self, Watched};
 
@@ -77,10 +78,7 @@ pub fn judge(scenario: &Scenario, seed: Seed, evidence: &Evidence) -> Report {
         Ok(history) => {
             let judged = (scenario.usage.judge)(history, evidence.calm_since);
             parts.push(("history", judged));
-            parts.push((
-                "coverage",
-                coverage(scenario, seed, history, &evidence.fired),
-            ));
+            parts.push(("coverage", coverage(scenario, seed, history, evidence)));
             None
         }
         Err(reason) => Some(reason),
@@ -151,22 +149,26 @@ pub fn converges(evidence: &Evidence) -> Report {
     }
 }
 
-fn coverage(
-    scenario: &Scenario,
-    seed: Seed,
-    history: &History,
-    fired: &BTreeMap<String, u64>,
-) -> Report {
-    let answered = |function: &str| {
-        history
-            .clients()
-            .any(|operation| operation.is_ok() && operation.function.as_str() == function)
+fn coverage(scenario: &Scenario, seed: Seed, history: &History, evidence: &Evidence) -> Report {
+    let is_answered = |function: &str, moment| {
+        history.clients().any(|operation| {
+            operation.function.as_str() == function && is_answered_since(operation, moment)
+        })
     };
-    let mut functions = scenario.usage.functions.iter();
-    if let Some(function) = functions.find(|function| !answered(function)) {
+    let unanswered_since = |moment| {
+        let mut functions = scenario.usage.functions.iter();
+        functions.find(|function| !is_answered(function, moment))
+    };
+    if let Some(function) = unanswered_since(Duration::ZERO) {
         return Report::unknown(format!("no {function} was ever answered"));
     }
-    if !scenario.is_shown_by(seed, fired) {
+    // `liveness` judges a cluster that did not converge. It may be right to answer nothing.
+    if evidence.stuck.is_none()
+        && let Some(function) = unanswered_since(evidence.calm_since)
+    {
+        return Report::unknown(format!("no {function} was answered after the heal"));
+    }
+    if !scenario.is_shown_by(seed, &evidence.fired) {
         return Report::unknown("no fault of the scenario has struck");
     }
     Report::pass()
@@ -213,6 +215,20 @@ mod tests {
     #[test]
     fn sound_run_passes() {
         assert_eq!(verdict("crash", &evidence(GOOD)), Verdict::Pass);
+    }
+
+    #[test]
+    fn run_without_answers_after_the_heal_is_unknown() {
+        let silent = Evidence {
+            calm_since: Duration::from_secs(12),
+            ..evidence(GOOD)
+        };
+        let report = judge(find("crash").unwrap(), SEED, &silent);
+        assert_eq!(report.verdict, Verdict::Unknown);
+        assert_eq!(
+            words(&report, &History::default()).0,
+            "coverage: no put was answered after the heal"
+        );
     }
 
     #[test]

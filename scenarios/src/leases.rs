@@ -131,7 +131,11 @@ fn judge(history: &History, calm_since: Duration) -> Report {
         drift: DRIFT,
         delay: CALM_DELAY,
     };
-    calm.check(&granted_since(history, calm_since + SETTLES))
+    let settled = granted_since(history, calm_since + SETTLES);
+    if settled.is_empty() {
+        return Report::unknown("no lease was granted after the cluster had settled");
+    }
+    calm.check(&settled)
 }
 
 /// The operations on leases that were granted from this time on.
@@ -174,7 +178,9 @@ mod tests {
     #[test]
     fn a_lease_may_live_longer_under_faults_and_not_in_the_calm() {
         let calm = Duration::from_secs(20);
-        assert_eq!(judge(&history(0, 3), calm).verdict, Verdict::Unknown);
+        let early = judge(&history(0, 3), calm);
+        assert_eq!(early.verdict, Verdict::Unknown);
+        assert!(early.reason.contains("had settled"), "{}", early.reason);
         assert_eq!(judge(&history(0, 19), calm).verdict, Verdict::Unknown);
         assert_eq!(judge(&history(40, 44), calm).verdict, Verdict::Pass);
         assert_eq!(judge(&history(40, 49), calm).verdict, Verdict::Fail);

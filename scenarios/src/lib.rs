@@ -12,6 +12,7 @@
 //! | [`watching`] | watchers of every node, which are told every change or list all keys again |
 //! | [`archive`] | every change of a run, kept while history is compacted |
 //! | [`disturb`] | what is done to the cluster meanwhile |
+//! | [`calm`] | the part of a run after the disturbance |
 //! | [`run`](mod@run) | one run: build, disturb, converge, judge, report |
 //! | [`judge`] | the verdict over a run, and what a cluster has to come to |
 //! | [`serving`] | whether writes went on while the cluster was disturbed |
@@ -25,6 +26,7 @@
 //! same failing network, as Kubernetes would.
 
 pub mod archive;
+pub mod calm;
 pub mod catalog;
 pub mod client;
 pub mod disturb;

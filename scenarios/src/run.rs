@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::runtime::{Instant, Runtime};
@@ -31,6 +30,7 @@ use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{SimulatedTime, SimulatedWorld, World, simulate};
 
 use crate::archive::Archive;
+use crate::calm::Calm;
 use crate::client::{EtcdClient, compact, last_write, voters};
 use crate::disturb::Disturbed;
 use crate::engine::EngineName;
@@ -216,8 +216,8 @@ fn live<E: Engine>(
         let _ = cluster.world().spawn(CLIENTS, compacting);
     }
     // Clients also ask the machines in reserve, which answer once they have joined.
-    let is_disturbed = Arc::new(AtomicBool::new(true));
-    let asking = ask::<E>(scenario, seed, machines, Arc::clone(&is_disturbed));
+    let calm = Calm::default();
+    let asking = ask::<E>(scenario, seed, machines, calm.clone());
     let answer = cluster.world().spawn(CLIENTS, asking);
     let asked = cluster.world().now();
     let mut disturbed = Disturbed {
@@ -231,7 +231,7 @@ fn live<E: Engine>(
     };
     let lost = (scenario.disturb)(&mut disturbed, scenario.disturbed_for);
     let unfinished = disturbed.unfinished;
-    is_disturbed.store(false, Ordering::SeqCst);
+    calm.begin();
     let calm_since = cluster.world().now() - asked;
     let bound = scenario.calm_for + scenario.converges_within + PATIENCE * 2;
     let history = cluster.until(bound, || answer.take());
@@ -352,13 +352,12 @@ fn ask<E: Engine>(
     scenario: &Scenario,
     seed: Seed,
     nodes: Vec<HostId>,
-    is_disturbed: Arc<AtomicBool>,
+    calm: Calm,
 ) -> impl Future<Output = Result<History, String>> + Send + use<E> {
-    let time = scenario.disturbed_for + scenario.calm_for;
     let span = Span {
-        time,
-        is_disturbed,
-        calm: scenario.calm_for,
+        time: scenario.disturbed_for + scenario.calm_for,
+        calm: calm.clone(),
+        calm_for: scenario.calm_for,
         // The cluster may take as long to converge after the heal.
         overtime: scenario.converges_within,
     };
@@ -370,7 +369,6 @@ fn ask<E: Engine>(
     };
     async move {
         let runtime = Ticking::<SimulatedRuntime<E>>::new();
-        let overtime = runtime.started + time;
         let mut clients = move |process: Process| -> Box<dyn Client> {
             let number = match process {
                 Process::Client(number) => number as usize,
@@ -379,7 +377,7 @@ fn ask<E: Engine>(
             Box::new(EtcdClient::<SimulatedRuntime<E>>::of(
                 nodes.clone(),
                 number,
-                overtime,
+                calm.clone(),
             ))
         };
         interpreter::run(

@@ -11,7 +11,7 @@ use crate::scenario::Workload;
 /// A way to use the store.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
-    /// The kinds of requests. A run shows something only if one of each was answered.
+    /// The kinds of requests. A run shows something only if one of each was answered in the calm.
     pub functions: &'static [&'static str],
     /// Makes the requests of a run, one after the other, each for a free client.
     pub requests: fn(&Workload) -> Box<dyn Generator>,

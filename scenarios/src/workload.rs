@@ -7,8 +7,6 @@
 //! another one. Otherwise it reads both.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_jepsen_style::check::linear::{Bounds, Linearizability, Linearization};
@@ -17,6 +15,7 @@ use quorate_jepsen_style::generator::{Ask, Context, Generator, Next, from_fn, st
 use quorate_jepsen_style::history::{History, Operation, Process, Value};
 use quorate_jepsen_style::model::etcd::Etcd;
 
+use crate::calm::{Calm, is_answered_since};
 use crate::scenario::Workload;
 use crate::usage::Usage;
 
@@ -63,12 +62,12 @@ fn checker() -> Linearizability<Etcd> {
 pub struct Span {
     /// So long at least.
     pub time: Duration,
-    /// Whether the cluster is still disturbed. Clients go on until it is not.
-    pub is_disturbed: Arc<AtomicBool>,
+    /// Clients go on until the calm begins.
+    pub calm: Calm,
     /// And for so long afterwards.
-    pub calm: Duration,
-    /// So much longer if a kind of request was not answered yet. Under some seeds hardly anything
-    /// is answered before the heal.
+    pub calm_for: Duration,
+    /// So much longer if a kind of request was not answered in the calm yet. Only such answers show
+    /// what the cluster has kept.
     pub overtime: Duration,
 }
 
@@ -78,6 +77,7 @@ impl Workload {
         Shown {
             span,
             end: None,
+            calm_since: None,
             unanswered: usage.functions.iter().copied().collect(),
             inner: stagger(self.pause, (usage.requests)(self)),
         }
@@ -178,12 +178,14 @@ impl<G: Generator> Generator for Anyone<G> {
     }
 }
 
-/// The requests of another generator for a time, and then until each kind was answered, but not for
-/// ever.
+/// The requests of another generator for a time, and then until each kind was answered in the calm,
+/// but not for ever.
 struct Shown<G> {
     span: Span,
     /// When the requests end.
     end: Option<Duration>,
+    /// When this generator first saw the calm.
+    calm_since: Option<Duration>,
     unanswered: BTreeSet<&'static str>,
     inner: G,
 }
@@ -191,8 +193,10 @@ struct Shown<G> {
 impl<G: Generator> Generator for Shown<G> {
     fn next(&mut self, context: &mut Context<'_>) -> Next {
         let end = self.end.get_or_insert(context.now + self.span.time);
-        if self.span.is_disturbed.load(Ordering::SeqCst) {
-            *end = (*end).max(context.now + self.span.calm);
+        if self.span.calm.has_begun() {
+            self.calm_since.get_or_insert(context.now);
+        } else {
+            *end = (*end).max(context.now + self.span.calm_for);
         }
         let mut end = *end;
         if !self.unanswered.is_empty() {
@@ -210,7 +214,9 @@ impl<G: Generator> Generator for Shown<G> {
     }
 
     fn completed(&mut self, operation: &Operation) {
-        if operation.is_ok() {
+        if let Some(since) = self.calm_since
+            && is_answered_since(operation, since)
+        {
             self.unanswered.remove(operation.function.as_str());
         }
         self.inner.completed(operation);
@@ -226,11 +232,11 @@ mod tests {
 
     const OVERTIME: Duration = Duration::from_secs(20);
 
-    fn span(time: Duration) -> Span {
+    fn span(time: Duration, calm: &Calm) -> Span {
         Span {
             time,
-            is_disturbed: Arc::default(),
-            calm: Duration::ZERO,
+            calm: calm.clone(),
+            calm_for: Duration::ZERO,
             overtime: OVERTIME,
         }
     }
@@ -243,7 +249,9 @@ mod tests {
             pause: Duration::from_millis(10),
         };
         let time = Duration::from_secs(5);
-        let mut generator = workload.generator(&REGISTERS, span(time));
+        let calm = Calm::default();
+        calm.begin();
+        let mut generator = workload.generator(&REGISTERS, span(time, &calm));
         let mut random = Random::new(1);
         let free: Vec<Process> = (0..4)
             .map(Process::Client)
@@ -285,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_over_once_each_function_was_answered() {
+    fn time_is_over_once_each_function_was_answered_in_the_calm() {
         const ANSWERED: &str = r#"{"process":0,"type":"invoke","f":"put","key":"a","value":1}
 {"process":0,"type":"ok","f":"put","key":"a","value":{"revision":2}}
 {"process":0,"type":"invoke","f":"get","key":"a"}
@@ -299,7 +307,8 @@ mod tests {
             pause: Duration::from_millis(10),
         };
         let time = Duration::from_secs(5);
-        let mut generator = workload.generator(&REGISTERS, span(time));
+        let calm = Calm::default();
+        let mut generator = workload.generator(&REGISTERS, span(time, &calm));
         let mut random = Random::new(1);
         let mut over_at = |now, generator: &mut dyn Generator| {
             let mut context = Context {
@@ -311,11 +320,19 @@ mod tests {
             };
             matches!(generator.next(&mut context), Next::Done)
         };
-        assert!(!over_at(Duration::ZERO, &mut generator));
         let history = read(ANSWERED.as_bytes(), None).unwrap();
+        assert!(!over_at(Duration::ZERO, &mut generator));
+        calm.begin();
+        let healed = Duration::from_secs(1);
+        assert!(!over_at(healed, &mut generator));
+        // These were asked before the heal.
         for operation in history.clients() {
-            assert!(!over_at(time, &mut generator));
             generator.completed(operation);
+        }
+        for mut operation in history.clients().cloned() {
+            assert!(!over_at(time, &mut generator));
+            operation.invoked.nanoseconds = healed.as_nanos().try_into().unwrap();
+            generator.completed(&operation);
         }
         assert!(over_at(time, &mut generator));
     }

@@ -10,6 +10,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::world::ImageId;
 
 use super::{USUAL_SCENARIO, secs};
+use crate::calm::is_answered_since;
 use crate::disturb::ClusterUnderTest;
 use crate::judge::Evidence;
 use crate::scenario::Scenario;
@@ -50,8 +51,8 @@ fn forget(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<HostId> {
 
 /// No client gets an answer after the nodes have lost data, and the cluster does not converge.
 fn refuses(evidence: &Evidence) -> Report {
-    let history = evidence.history.as_ref();
-    if history.is_ok_and(|history| is_answered_after(history, evidence.calm_since)) {
+    let mut operations = evidence.history.iter().flat_map(History::clients);
+    if operations.any(|operation| is_answered_since(operation, evidence.calm_since)) {
         return Report::fail("a client was answered, although most nodes had lost data");
     }
     match &evidence.stuck {
@@ -59,11 +60,4 @@ fn refuses(evidence: &Evidence) -> Report {
         Some(_) if evidence.may_be_stuck => Report::pass(),
         Some(reason) => Report::fail(format!("the cluster did not converge {reason}")),
     }
-}
-
-/// Whether a client made a request after `moment` and got an answer.
-fn is_answered_after(history: &History, moment: Duration) -> bool {
-    history.clients().any(|operation| {
-        operation.is_ok() && Duration::from_nanos(operation.invoked.nanoseconds) > moment
-    })
 }

@@ -34,8 +34,9 @@ fn seeds(name: &str) -> &'static [u64] {
         "rot" => &[4, 5, 6, 9, 53_000_157],
         // Together they show every kind of fault.
         "leases" | "locks" => &[1, 2, 3, 4],
-        // With the last two the leader leaves twenty seconds after the heal, on turmoil.
-        "leases_swarm" => &[1, 2, 33_003_054, 33_003_298],
+        // On turmoil the leader leaves twenty seconds after the heal with 33003054 and 33003298.
+        // With the last one all clients are at machines that never join when the faults end.
+        "leases_swarm" => &[1, 2, 33_003_054, 33_003_298, 53_000_135],
         // With 10105 no fault strikes by itself. With 201738 no client is answered for a long time,
         // and with 205457 the writes of a dozen revisions have unknown outcomes. The low seeds
         // bring snapshots, full disks and truncated logs.
