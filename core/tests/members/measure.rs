@@ -1,5 +1,6 @@
-//! Measures how long a join takes and what a hundred nodes cost their leader. These are no tests:
-//! they run on demand and print figures, which are in `core/benches/join.md`.
+//! Measures how long a join takes, what a hundred nodes cost their leader, and what clients that
+//! never read cost the others. These are no tests: they run on demand and print figures, which are
+//! in `core/benches/join.md` and `core/benches/README.md`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::unread::fill_the_memory_of_responses;
 use super::world::{World, node};
 use crate::running::Process;
 
@@ -96,6 +98,23 @@ fn a_hundred_nodes() {
         .filter(|node| node["contact"] != "responding")
         .count();
     println!("{silent} of {NODES} are not heard");
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn large_reads_beside_clients_that_never_read() {
+    for (node, role) in [("a", "voter"), ("b", "spare")] {
+        for connections in [1, 450] {
+            for _ in 0..ROUNDS {
+                let delay = fill_the_memory_of_responses(node, connections);
+                println!(
+                    "{role}, {connections} connections: the longest read took {} ms, {} repeats",
+                    delay.longest.as_millis(),
+                    delay.repeats
+                );
+            }
+        }
+    }
 }
 
 fn count(status: &Value) -> usize {

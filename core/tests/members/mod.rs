@@ -1,7 +1,7 @@
 //! Joining, roles, leaving and recovery as an operator sees them: the shipped binary, real
 //! processes, real TLS.
 //!
-//! Nothing here measures time. If something has to happen first, the test waits for it with a
+//! No test here judges time. If something has to happen first, the test waits for it with a
 //! generous limit.
 
 mod access;

@@ -1,6 +1,6 @@
 //! Clients that open many streams, or never read them. Other clients must not notice.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -86,8 +86,15 @@ async fn never_read(
     opened
 }
 
+/// What the reads of another client have cost. Only `measure` looks at it.
+pub(super) struct Delay {
+    /// The longest read, with its repeats.
+    pub(super) longest: Duration,
+    pub(super) repeats: usize,
+}
+
 /// Clients of `node` leave more events unread than may wait for memory. Others get every response.
-fn fill_the_memory_of_responses(node: &str, connections: usize) {
+pub(super) fn fill_the_memory_of_responses(node: &str, connections: usize) -> Delay {
     let world = with_spare();
     block_on(async {
         let mut quiet = watch(world.channel(node), "quiet", 1).await;
@@ -103,8 +110,10 @@ fn fill_the_memory_of_responses(node: &str, connections: usize) {
         }
         // etcd's clients repeat a read that is unavailable. Only a burst of many connections can
         // push one out of the queue, and this burst is over after two times.
-        let mut repeats = if connections > 1 { 0..3 } else { 0..0 };
+        let most_repeats = if connections > 1 { 3 } else { 0 };
+        let (mut longest, mut repeats) = (Duration::ZERO, 0);
         for (range_end, keys) in [("kez", 4), ("", 1)].repeat(5) {
+            let began = Instant::now();
             let answer = loop {
                 let mut request = Request::new(RangeRequest {
                     key: "key".into(),
@@ -113,12 +122,14 @@ fn fill_the_memory_of_responses(node: &str, connections: usize) {
                 });
                 request.set_timeout(Duration::from_secs(60));
                 match kv.range(request).await {
-                    Err(status)
-                        if status.code() == Code::Unavailable && repeats.next().is_some() => {}
+                    Err(status) if status.code() == Code::Unavailable && repeats < most_repeats => {
+                        repeats += 1;
+                    }
                     answer => break answer.unwrap().into_inner(),
                 }
             };
             assert_eq!(answer.kvs.len(), keys);
+            longest = longest.max(began.elapsed());
         }
         kv.put(put_at("quiet", 1 << 20)).await.unwrap();
         assert_eq!(quiet[0].message().await.unwrap().unwrap().events.len(), 1);
@@ -130,7 +141,8 @@ fn fill_the_memory_of_responses(node: &str, connections: usize) {
             ended.iter().any(Result::is_err),
             "the memory was never full"
         );
-    });
+        Delay { longest, repeats }
+    })
 }
 
 #[test]

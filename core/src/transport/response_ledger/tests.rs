@@ -73,9 +73,11 @@ fn full_queue_drops_a_response_of_the_greedy_client_and_not_an_older_one() {
     holds(&mut ledger, BUDGET, &greedy);
     let mut other = waits(&mut ledger, BUDGET, &Arc::default());
     let mut turns = [BUDGET; WAITING_BUDGETS].map(|length| waits(&mut ledger, length, &greedy));
-    assert!(!is_dropped(&mut other));
-    let dropped = turns.iter_mut().map(is_dropped);
-    assert_eq!(dropped.filter(|is_dropped| *is_dropped).count(), 1);
+    assert_eq!(other.try_recv(), Err(TryRecvError::Empty));
+    // Client's bytes times age, in budgets: 1 * 4 for the other, then 2 * 3, 3 * 2, 4 * 1, 5 * 0.
+    // Among equals the larger ticket goes.
+    let dropped = turns.each_mut().map(is_dropped);
+    assert_eq!(dropped, [false, true, false, false]);
 }
 
 #[test]
