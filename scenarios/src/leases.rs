@@ -106,7 +106,7 @@ impl Generator for Requests {
                 slot.is_pending = false;
                 slot.lease = slot.lease.filter(|_| operation.is_ok());
             }
-            "alive" if operation.is_ok() && operation.output.as_bool() == Some(false) => {
+            _ if is_seen_gone(operation) => {
                 slot.gone += 1;
                 if slot.gone >= SEEN_GONE {
                     slot.lease = None;
@@ -132,10 +132,21 @@ fn judge(history: &History, calm_since: Duration) -> Report {
         delay: CALM_DELAY,
     };
     let settled = granted_since(history, calm_since + SETTLES);
-    if settled.is_empty() {
-        return Report::unknown("no lease was granted after the cluster had settled");
+    let report = calm.check(&settled);
+    let has_expired = |lease: &Vec<&Operation>| {
+        let is_revoke = |operation: &&Operation| operation.function.as_str() == "revoke";
+        lease.iter().copied().any(is_seen_gone) && !lease.iter().any(is_revoke)
+    };
+    if report.verdict != Verdict::Fail && !settled.by_key().values().any(has_expired) {
+        return Report::unknown("no lease was granted and seen to expire in the calm");
     }
-    calm.check(&settled)
+    report
+}
+
+fn is_seen_gone(operation: &Operation) -> bool {
+    operation.function.as_str() == "alive"
+        && operation.is_ok()
+        && operation.output.as_bool() == Some(false)
 }
 
 /// The operations on leases that were granted from this time on.
@@ -178,12 +189,21 @@ mod tests {
     #[test]
     fn a_lease_may_live_longer_under_faults_and_not_in_the_calm() {
         let calm = Duration::from_secs(20);
-        let early = judge(&history(0, 3), calm);
-        assert_eq!(early.verdict, Verdict::Unknown);
-        assert!(early.reason.contains("had settled"), "{}", early.reason);
+        assert_eq!(judge(&history(0, 3), calm).verdict, Verdict::Unknown);
         assert_eq!(judge(&history(0, 19), calm).verdict, Verdict::Unknown);
         assert_eq!(judge(&history(40, 44), calm).verdict, Verdict::Pass);
         assert_eq!(judge(&history(40, 49), calm).verdict, Verdict::Fail);
         assert_eq!(judge(&history(0, 1), calm).verdict, Verdict::Fail);
+    }
+
+    #[test]
+    fn run_that_ends_before_a_lease_of_the_calm_expires_is_unknown() {
+        let verdict = |granted, alive| {
+            let mut operations = history(granted, alive).into_operations();
+            operations.pop();
+            judge(&History::new(operations), Duration::from_secs(20)).verdict
+        };
+        assert_eq!(verdict(40, 42), Verdict::Unknown);
+        assert_eq!(verdict(40, 49), Verdict::Fail);
     }
 }

@@ -236,7 +236,11 @@ fn live<E: Engine>(
     let bound = scenario.calm_for + scenario.converges_within + PATIENCE * 2;
     let history = cluster.until(bound, || answer.take());
     let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
-    let stuck = unfinished.or_else(|| cluster.converge(scenario.converges_within).err());
+    // The overtime of the clients counts as time to converge.
+    let usual_end = asked + calm_since + scenario.calm_for + PATIENCE;
+    let overtime = cluster.world().now().saturating_sub(usual_end);
+    let left = scenario.converges_within.saturating_sub(overtime);
+    let stuck = unfinished.or_else(|| cluster.converge(left).err());
     let members: Vec<HostId> = cluster.status().iter().map(|node| node.host).collect();
     let watched = (scenario.watched && stuck.is_none())
         .then(|| last_write_is_seen(cluster.world(), &followers, &members, &archive));

@@ -41,11 +41,12 @@ pub struct Scenario {
     pub disturb: Disturb,
     /// How long the cluster is disturbed.
     pub disturbed_for: Duration,
-    /// How long clients go on after the disturbance.
+    /// How long clients go on after the disturbance, at least.
     pub calm_for: Duration,
     /// The expectation of the cluster in the end.
     pub expect: Expect,
-    /// How soon the cluster has to converge.
+    /// How soon the cluster has to converge after that. Clients that still lack an answer go on
+    /// during this time.
     pub converges_within: Duration,
 }
 

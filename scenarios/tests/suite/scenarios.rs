@@ -214,6 +214,25 @@ fn change_of_members_that_does_not_end_in_time_fails_the_run() {
     );
 }
 
+#[test]
+fn overtime_of_the_clients_gives_a_cluster_no_more_time_to_converge() {
+    let scenario = Scenario {
+        disturb: |cluster, time| {
+            cluster.advance(time);
+            for number in [1, 2] {
+                let _ = cluster.world().kill(HostId::new(number));
+            }
+            Vec::new()
+        },
+        ..*catalog::find("smoke").expect("it is in the catalog")
+    };
+    let ran = run(&scenario, Seed::new(1), EngineName::Madsim, Keep::Last(1));
+    assert_eq!(ran.report.checks["liveness"], Verdict::Fail);
+    let healed = ran.asked_since + scenario.disturbed_for;
+    let waited = Duration::from_secs_f64(ran.report.simulated_seconds) - healed;
+    assert!(waited < scenario.converges_within * 2, "{waited:?}");
+}
+
 /// Together these have crashes, cuts, changes of members, replaced machines, disks that lie, and
 /// swarms.
 const REPEATED: [&str; 6] = ["crash", "partitions", "roles", "damage", "rot", "swarm"];
