@@ -75,7 +75,7 @@ fn full_queue_drops_a_response_of_the_greedy_client_and_not_an_older_one() {
     let mut turns = [BUDGET; WAITING_BUDGETS].map(|length| waits(&mut ledger, length, &greedy));
     assert_eq!(other.try_recv(), Err(TryRecvError::Empty));
     // Client's bytes times age, in budgets: 1 * 4 for the other, then 2 * 3, 3 * 2, 4 * 1, 5 * 0.
-    // Among equals the larger ticket goes.
+    // Among equals the larger ticket is dropped.
     let dropped = turns.each_mut().map(is_dropped);
     assert_eq!(dropped, [false, true, false, false]);
 }
