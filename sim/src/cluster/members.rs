@@ -34,6 +34,8 @@ const USED_UP: &str = "used up";
 const TAKEN: &str = "is taken";
 /// The count of nodes that have found damage on their disks.
 const FOUND: &str = "damage-found";
+/// Why a member is neither damaged nor killed for good.
+const NEEDED: &str = "the voters cannot spare it";
 
 /// A change of the members that was asked for and is not done.
 pub(super) struct MemberRequest {
@@ -43,6 +45,16 @@ pub(super) struct MemberRequest {
     asked: Option<Answer<bool>>,
     /// When the request is repeated.
     again: Duration,
+}
+
+impl MemberRequest {
+    /// The member that will never answer again, if there is one.
+    const fn dead(&self) -> Option<u64> {
+        match self.what {
+            Goal::Remove(id) | Goal::Replace(id) => Some(id),
+            Goal::Join | Goal::Leave(_) => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,18 +87,34 @@ impl<E: Engine> Cluster<'_, E> {
         }
     }
 
-    /// Damages a machine as a plan says. A machine that has lost everything is replaced.
-    pub(super) fn damage(&mut self, damage: Damage, lasts: Duration) -> Outcome {
+    /// Damages a machine, unless the voters cannot spare its member. A machine that has lost
+    /// everything is replaced.
+    pub fn damage(&mut self, damage: Damage, lasts: Duration) -> Outcome {
         let host = damage.host();
-        if self.inner(host).is_none() || self.changes.iter().any(|request| request.host == host) {
+        let is_changing = self.changes.iter().any(|request| request.host == host);
+        let member = self.inner(host).map(|inner| inner.identity().node.0);
+        let Some(member) = member.filter(|_| !is_changing) else {
             return Outcome::Skipped("is not up, or about to change");
+        };
+        if !self.can_spare(member) {
+            return Outcome::Skipped(NEEDED);
         }
-        let member = self.member(host);
         let outcome = Fault::Damage(damage).inject(self.world, lasts);
-        if let (Damage::Wiped(_), Outcome::Installed, Some(id)) = (damage, &outcome, member) {
-            self.request_replacement(host, id);
+        if outcome == Outcome::Installed {
+            self.damaged.insert(member);
+            if matches!(damage, Damage::Wiped(_)) {
+                self.request_replacement(host, member);
+            }
         }
         outcome
+    }
+
+    /// Whether the voters keep a quorum if this member is lost for good, beside those that are dead
+    /// or damaged. A plan of faults cannot know: the cluster may have fewer voters than at first.
+    fn can_spare(&self, member: u64) -> bool {
+        let dead = self.changes.iter().filter_map(MemberRequest::dead);
+        let lost = dead.chain(self.damaged.iter().copied()).chain([member]);
+        self.world.witness().survives(&lost.collect())
     }
 
     /// Replaces a node, as the message of a node says that refuses to start. The member is removed,
@@ -243,16 +271,18 @@ impl<E: Engine> Cluster<'_, E> {
         if staying <= FEWEST_MEMBERS {
             return Outcome::Skipped("too few would stay");
         }
+        let dies = matches!(how(0), Goal::Remove(_));
         // Two dead members may be a majority of the voters.
-        let is_death =
-            |request: &MemberRequest| matches!(request.what, Goal::Remove(_) | Goal::Replace(_));
-        if matches!(how(0), Goal::Remove(_)) && self.changes.iter().any(is_death) {
+        if dies && self.changes.iter().any(|request| request.dead().is_some()) {
             return Outcome::Skipped("another one is dead already");
         }
-        let Some(inner) = self.inner(host) else {
+        let Some(member) = self.inner(host).map(|inner| inner.identity().node.0) else {
             return Outcome::Skipped("is not up");
         };
-        self.request(host, how(inner.identity().node.0));
+        if dies && !self.can_spare(member) {
+            return Outcome::Skipped(NEEDED);
+        }
+        self.request(host, how(member));
         Outcome::Installed
     }
 

@@ -17,7 +17,7 @@ mod requests;
 mod service;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub struct Cluster<'world, E: Engine> {
     operator: SharedOperator,
     /// Changes of the members that are not done yet.
     changes: Vec<MemberRequest>,
+    /// The members whose data was damaged. Each of them may have to be replaced.
+    damaged: BTreeSet<u64>,
     /// Since when nodes over suspect disks are unhealthy. Nothing before the heal, when other
     /// faults may be the reason.
     unhealthy: Option<BTreeMap<HostId, Duration>>,
@@ -157,6 +159,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             registry,
             operator,
             changes: Vec::new(),
+            damaged: BTreeSet::new(),
             unhealthy: None,
             intruders: Intruders::default(),
             timing,

@@ -3,7 +3,8 @@
 //! A cluster of 2f + 1 voters promises to keep what it has acknowledged, as long as no more than f
 //! of them lose what they have written. So a run draws once the machines whose data may be damaged,
 //! at most f of them. If damage moved from machine to machine, it would in the end hit a majority
-//! of the copies of one entry.
+//! of the copies of one entry. The cluster may take the vote from machines that are down, and then
+//! survives less. So the simulator also checks each damage against the present voters.
 //!
 //! Availability is another promise, with another limit: how many machines may be down or cut off
 //! while the cluster is asked to make progress. While faults strike, everything that destroys no

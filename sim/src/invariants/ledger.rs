@@ -102,6 +102,13 @@ impl Configuration {
     pub fn votes(&self, node: u64) -> bool {
         self.voters.iter().any(|set| set.contains(&node))
     }
+
+    /// Whether each set of voters keeps a majority without these members.
+    #[must_use]
+    pub fn survives(&self, lost: &BTreeSet<u64>) -> bool {
+        let keeps_majority = |set: &BTreeSet<u64>| 2 * set.difference(lost).count() > set.len();
+        self.voters.iter().all(keeps_majority)
+    }
 }
 
 /// The promises and actions of all nodes.

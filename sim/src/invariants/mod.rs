@@ -51,7 +51,7 @@ mod states_equal;
 mod token_once;
 mod violation;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -225,6 +225,14 @@ impl Witness {
         newest.is_some_and(Configuration::is_joint)
     }
 
+    /// Whether the newest configuration that a node has applied has a quorum without these members.
+    #[must_use]
+    pub fn survives(&self, lost: &BTreeSet<u64>) -> bool {
+        let inner = guard(&self.inner);
+        let newest = inner.ledger.configuration(u64::MAX);
+        newest.is_some_and(|configuration| configuration.survives(lost))
+    }
+
     /// All violations, from the first to the last.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
@@ -368,8 +376,7 @@ mod tests {
 
     #[test]
     fn names_are_distinct() {
-        let names: std::collections::BTreeSet<_> =
-            all().iter().map(|invariant| invariant.name()).collect();
+        let names: BTreeSet<_> = all().iter().map(|invariant| invariant.name()).collect();
         assert_eq!(names.len(), all().len());
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate::runtime::{Disk, Found};
 use quorate_sim::disk::Image;
 use quorate_sim::engine::Engine;
-use quorate_sim::faults::MemberChange;
+use quorate_sim::faults::{Damage, MemberChange};
 use quorate_sim::liveness::Presence;
 use quorate_sim::net::{Effect, Rule};
 use quorate_sim::prelude::*;
@@ -24,6 +24,7 @@ over_both_engines![
     voter_with_the_image_of_a_spare_does_not_vote,
     standby_with_the_image_of_a_spare_does_not_start_a_log,
     node_without_its_log_does_not_start,
+    damage_that_would_take_the_quorum_is_skipped,
 ];
 
 /// The message of a node that refuses to start.
@@ -368,5 +369,23 @@ fn node_without_its_log_does_not_start<E: Engine>() {
             .expect("wiped, it joins anew");
         cluster.assert_sound();
         assert_eq!(cluster.world().fired()["member-replaced"], 1);
+    });
+}
+
+fn damage_that_would_take_the_quorum_is_skipped<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(9), Options::none(3), Keep::Last(60), |cluster| {
+        let wipe = |cluster: &mut Cluster<'_, E>, number| {
+            cluster.damage(Damage::Wiped(HostId::new(number)), Duration::from_secs(1))
+        };
+        assert_eq!(wipe(cluster, 2), Outcome::Installed);
+        assert_eq!(
+            wipe(cluster, 3),
+            Outcome::Skipped("the voters cannot spare it")
+        );
+        cluster
+            .converge(Duration::from_secs(120))
+            .expect("the first one is replaced");
+        cluster.advance(Duration::from_secs(60));
+        assert_eq!(wipe(cluster, 3), Outcome::Installed);
     });
 }
