@@ -24,6 +24,9 @@ pub const LEASES: Usage = Usage {
 
 /// The shortest and the longest time to live, in seconds.
 const TTL: (u64, u64) = (3, 8);
+/// The leases in this slot are short, and nobody renews or revokes them. So one expires in each
+/// calm.
+const LEFT_ALONE: usize = 0;
 /// How often a lease is seen gone before the next one takes its place.
 const SEEN_GONE: u32 = 3;
 
@@ -69,6 +72,7 @@ impl Generator for Requests {
             return Next::Blocked;
         };
         let slot = &mut self.slots[*drawn];
+        let is_left_alone = *drawn == LEFT_ALONE;
         let ask = match slot.lease {
             None => {
                 self.newest += 1;
@@ -78,10 +82,12 @@ impl Generator for Requests {
                     renewals: context.random.below(6),
                     gone: 0,
                 };
-                let ttl = TTL.0 + context.random.below(TTL.1 - TTL.0 + 1);
+                let longest = if is_left_alone { TTL.0 } else { TTL.1 };
+                let ttl = TTL.0 + context.random.below(longest - TTL.0 + 1);
                 let ttl = i64::try_from(ttl).unwrap_or_default();
                 Ask::new("grant").of(self.newest).with(ttl)
             }
+            Some(lease) if is_left_alone => Ask::new("alive").of(lease),
             Some(lease) => match context.random.below(20) {
                 0 => Ask::new("revoke").of(lease),
                 1..10 if slot.renewals > 0 => {
