@@ -322,6 +322,17 @@ impl<R: Runtime> Replica<R> {
             .flatten()
     }
 
+    /// Waits while the entry at `index` is in the log and not yet on the disk.
+    ///
+    /// # Errors
+    /// When Raft does not run, or the log cannot be written any more.
+    pub(super) async fn wait_durable(&self, index: u64) -> io::Result<()> {
+        match self.instance.with(|instance| instance.log.clone()) {
+            Some(log) => log.wait_durable(index).await,
+            None => Err(io::Error::other("it does not run")),
+        }
+    }
+
     /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

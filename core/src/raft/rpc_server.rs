@@ -343,6 +343,12 @@ impl<R: Runtime> peer_server::Peer for PeerService<R> {
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(stopped)?;
+        // openraft skips a snapshot of entries that are committed here, and answers at once. These
+        // entries may be in memory only, but after the answer the leader counts on the disk.
+        if let Some(last) = last_log_id.filter(|_| answer.vote == vote) {
+            let durable = self.replica.wait_durable(last.index).await;
+            durable.map_err(stopped)?;
+        }
         Ok(Response::new(peer::SnapshotResponse {
             vote: Some(convert::vote_out(&answer.vote)),
         }))
