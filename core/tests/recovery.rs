@@ -226,6 +226,28 @@ async fn a_damaged_log_is_replaced_by_a_recovery() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_page_of_the_only_copy_loses_nothing_in_a_recovery() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = survivor(parent.path()).await;
+    let file = directory.join("state.db");
+    let connection = rusqlite::Connection::open(&file).unwrap();
+    let root = "SELECT rootpage FROM sqlite_schema WHERE name = 'mark'";
+    let page: usize = connection.query_row(root, [], |row| row.get(0)).unwrap();
+    // Closing moves the write-ahead log into the file.
+    drop(connection);
+    let mut bytes = std::fs::read(&file).unwrap();
+    bytes[(page - 1) * 4096 + 1000] ^= 1;
+    std::fs::write(&file, bytes).unwrap();
+    let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+    let said = refused.err().unwrap().to_string();
+    assert!(said.contains("a page fails its checksum"), "{said}");
+    assert!(said.contains("run `quorate recover` here"), "{said}");
+    assert!(recover(&directory).repaired);
+    start(&directory).await.unwrap();
+    assert!(!recover(&directory).repaired);
+}
+
 /// As after a crash between the installation of a snapshot and the purge of the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_the_log_does_not_show_yet_is_recovered() {

@@ -69,6 +69,8 @@ pub struct Recovered {
     pub expires: WallTime,
     /// Whether the cluster has a new certificate authority: clients need new certificates too.
     pub new_authority: bool,
+    /// Whether pages of the state failed their checksums, so that it was written anew.
+    pub repaired: bool,
 }
 
 /// Why there was no recovery.
@@ -230,6 +232,7 @@ impl<R: Runtime> Patient<R> {
         };
         let lock = directory.enter()?;
         let place = Databases::new(directory.path(), directory.disk().vfs());
+        let place = place.accepting_damaged_pages();
         place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
         let mut state = State::open(&place, OpenMode::MustExist)?;
         let log = SurvivingLog::examine(&directory, &place)?;
@@ -363,8 +366,8 @@ impl<R: Runtime> Patient<R> {
     /// Makes this node the only member of the cluster's next life.
     ///
     /// # Errors
-    /// When this machine's clock is wrong. When a store or a file cannot be written; then the node
-    /// does not start, and the recovery is to be repeated.
+    /// When this machine's clock is wrong, or the state is damaged beyond repair. When a store or a
+    /// file cannot be written; then the node does not start, and the recovery is to be repeated.
     pub fn recover(&mut self) -> Result<Recovered, RecoverError> {
         let now = self.check_clock()?;
         let me = self.survivor.record.identity;
@@ -375,6 +378,7 @@ impl<R: Runtime> Patient<R> {
                 (Authority::create(me.cluster, key, serial, now)?, true)
             }
         };
+        let repaired = self.place.repair(&state::LAYOUT)?;
         let lost = self.directory.begin_recovery(self.others()?)?;
         let mut state = State::open(&self.place, OpenMode::MustExist)?;
         self.log.apply_to(&self.place, &mut state)?;
@@ -413,6 +417,7 @@ impl<R: Runtime> Patient<R> {
             },
             expires,
             new_authority,
+            repaired,
         })
     }
 

@@ -57,6 +57,8 @@ pub const LAYOUT: Layout = Layout {
     synced: true,
     // It is short when the disk is full, so it can be written anew.
     shrinks_in_steps: false,
+    // Each row has a checksum, and the indexes of the entries show whether one is missing.
+    page_checksums: false,
 };
 
 /// One step of a write.

@@ -277,8 +277,9 @@ mod tests {
         CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op,
     };
     use crate::proto::store::{LogId, command::Body};
+    use crate::state::LAYOUT;
     use crate::state::{Durability, Reader, Response, State, command};
-    use crate::storage::sqlite::{Databases, OpenMode};
+    use crate::storage::sqlite::{Databases, OpenMode, Synchronous};
 
     /// A state and its writer.
     struct Written {
@@ -457,7 +458,9 @@ mod tests {
         for gone in 0..2 {
             let mut written = Written::new();
             (0..2).for_each(|number| written.apply(put(number, 1)));
-            let other = Connection::open(written.dir.path().join("state.db")).unwrap();
+            let databases = Databases::new(written.dir.path(), None);
+            let other = databases.writer(&LAYOUT, Synchronous::Normal, OpenMode::MustExist);
+            let other = other.unwrap();
             let deleted = other.execute("DELETE FROM history WHERE key = ?1", [&*key(gone)]);
             assert_eq!(deleted, Ok(1));
             let read = written.reader().range(&RangeRequest {

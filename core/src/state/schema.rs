@@ -20,7 +20,13 @@ const APPLICATION_ID: i32 = 0x7174_7374;
 pub const LAYOUT: Layout = Layout {
     file: STATE_DATABASE,
     application_id: APPLICATION_ID,
-    formats: &[FORMAT_1, FORMAT_2, LEASE_CHECKPOINTS, ALARMS],
+    formats: &[
+        FORMAT_1,
+        FORMAT_2,
+        LEASE_CHECKPOINTS,
+        ALARMS,
+        PAGE_CHECKSUMS,
+    ],
     // SQLite's default. Pages of half the size would be half empty with values of 1 to 2 KiB, and
     // save nothing when thousands of puts are committed together.
     page_bytes: 4096,
@@ -30,6 +36,7 @@ pub const LAYOUT: Layout = Layout {
     synced: false,
     // Measured: 1 % more bytes in the write-ahead log with batches, 4 % with single small puts.
     shrinks_in_steps: true,
+    page_checksums: true,
 };
 
 /// The tables of the keyspace. They exist a second time, with a prefix, while a snapshot is
@@ -88,6 +95,10 @@ macro_rules! lease_checkpoints {
         )
     };
 }
+
+/// Changes no table. An older program would write pages without their checksums, so it has to
+/// refuse the database.
+const PAGE_CHECKSUMS: &str = "/* The pages of a new database have checksums. */";
 
 /// The alarms that are raised: the id of the member, and the kind as in etcd.
 const ALARMS: &str = "

@@ -6,6 +6,7 @@ use rusqlite::Connection;
 
 use super::database_error::DatabaseError;
 use super::sqlite::{Databases, Layout, Synchronous};
+use super::vfs::ChecksumVfs;
 
 /// The facts that all connections of this process share about one database.
 #[derive(Debug, Default)]
@@ -41,8 +42,9 @@ const WAL_ALARM: u32 = 16;
 /// An open connection. [`Databases`] counts it until it is dropped.
 #[derive(Debug)]
 pub struct DatabaseConnection {
-    // Declared first, so that it is closed before it is no longer counted.
+    // Declared first, so that it is closed before its VFS is freed and it is no longer counted.
     connection: Connection,
+    _vfs: Option<ChecksumVfs>,
     registration: Registration,
 }
 
@@ -61,9 +63,14 @@ impl DerefMut for DatabaseConnection {
 }
 
 impl DatabaseConnection {
-    pub(super) fn new(connection: Connection, registration: Registration) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        vfs: Option<ChecksumVfs>,
+        registration: Registration,
+    ) -> Self {
         Self {
             connection,
+            _vfs: vfs,
             registration,
         }
     }

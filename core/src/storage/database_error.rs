@@ -1,6 +1,6 @@
 //! Errors of a database, sorted by what the caller does about them.
 
-use rusqlite::ErrorCode;
+use rusqlite::{ErrorCode, ffi};
 
 /// The advice for a node without its database, when the cluster does not work either.
 const WITHOUT_CLUSTER: &str = "If not, keep the directory and run `quorate recover` on the other \
@@ -115,7 +115,12 @@ impl DatabaseError {
     #[must_use]
     pub fn new(file: &str, source: rusqlite::Error) -> Self {
         let file = file.to_owned();
+        let code = source.sqlite_error().map(|error| error.extended_code);
         match source.sqlite_error_code() {
+            _ if code == Some(ffi::SQLITE_IOERR_DATA) => Self::Corrupt {
+                file,
+                detail: "a page fails its checksum".to_owned(),
+            },
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Self::Corrupt {
                 file,
                 detail: source.to_string(),

@@ -109,7 +109,7 @@ fn shrink(connection: &Connection, layout: &Layout, room: u64) -> rusqlite::Resu
     } else if pages.bytes_to_rewrite() > room {
         return Ok(Shrink::NeedsRoom(pages.bytes_to_rewrite()));
     } else {
-        rewrite(connection, layout, pages)?;
+        write_anew(connection, layout)?;
     }
     // With a reader in the way this cuts nothing, and the next checkpoint does.
     connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
@@ -124,12 +124,13 @@ fn move_pages(connection: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-fn rewrite(connection: &Connection, layout: &Layout, pages: Pages) -> rusqlite::Result<()> {
+/// Writes every page of the database anew, in one transaction.
+pub(super) fn write_anew(connection: &Connection, layout: &Layout) -> rusqlite::Result<()> {
     if layout.shrinks_in_steps {
         // Takes effect with the VACUUM.
         connection.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
     }
-    let in_memory = pages.used_bytes() <= IN_MEMORY_BYTES;
+    let in_memory = Pages::read(connection)?.used_bytes() <= IN_MEMORY_BYTES;
     let store = if in_memory { "MEMORY" } else { "FILE" };
     connection.pragma_update(None, "temp_store", store)?;
     let written = connection.execute_batch("VACUUM");
@@ -156,6 +157,7 @@ mod tests {
         wal_bytes: 1 << 20,
         synced: false,
         shrinks_in_steps: true,
+        page_checksums: true,
     };
     /// As databases were created before they could shrink in steps.
     const OLD: Layout = Layout {

@@ -6,6 +6,8 @@
 //! | `connection.rs` | an open connection, and when a database may no longer be written |
 //! | `checkpoint.rs` | moves pages from the write-ahead log into the database file |
 //! | `free_pages.rs` | gives free pages of a database back to the file system |
+//! | `page_checksums.rs` | a checksum at the end of each page |
+//! | `vfs.rs` | the functions that SQLite calls to read and write such pages |
 //! | `wal_scan.rs` | looks for a hole in a write-ahead log after a power failure |
 //! | `database_error.rs` | errors of a database |
 //! | `file_names.rs` | the name of every file in the data directory |
@@ -57,5 +59,7 @@ pub mod disk_space;
 pub mod file_names;
 pub mod free_pages;
 mod node_record;
+mod page_checksums;
 pub mod sqlite;
+mod vfs;
 mod wal_scan;

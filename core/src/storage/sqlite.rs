@@ -15,6 +15,8 @@
 //! * **Bounded memory.** The page cache and the statement cache have fixed sizes, and nothing is
 //!   memory-mapped.
 //!
+//! A database may have a checksum in each page ([`Layout::page_checksums`]).
+//!
 //! # A failed fsync
 //!
 //! The operating system reports a failed fsync once. It then marks the pages as clean: later fsyncs
@@ -50,6 +52,9 @@ pub use super::checkpoint::{Checkpoint, Checkpointer};
 pub use super::connection::{DatabaseConnection, quick_check, set_synchronous};
 use super::connection::{FileUse, Registration};
 pub use super::database_error::DatabaseError;
+use super::free_pages::write_anew;
+use super::page_checksums::{DamagedPages, PageChecksums};
+use super::vfs::{ChecksumVfs, reserve_checksums};
 use super::wal_scan::hole;
 use crate::metrics::{DISK_SECONDS, Histogram};
 use crate::runtime::Disk;
@@ -59,6 +64,7 @@ use crate::runtime::Disk;
 pub struct Databases {
     dir: PathBuf,
     vfs: Option<String>,
+    damaged_pages: DamagedPages,
     uses: Arc<Mutex<BTreeMap<&'static str, FileUse>>>,
     commit_times: Arc<Mutex<BTreeMap<&'static str, Arc<Histogram>>>>,
 }
@@ -89,6 +95,9 @@ pub struct Layout {
     /// Whether the file can give free pages back in small steps. Each commit that takes a new page
     /// then writes one page more, so this pays for large databases only.
     pub shrinks_in_steps: bool,
+    /// Whether each page ends with a checksum, which is checked when the page is read. A file that
+    /// was created without them stays so.
+    pub page_checksums: bool,
 }
 
 /// The durability of commits.
@@ -119,9 +128,45 @@ impl Databases {
         Self {
             dir: dir.into(),
             vfs,
+            damaged_pages: DamagedPages::Refuse,
             uses: Arc::default(),
             commit_times: Arc::default(),
         }
+    }
+
+    /// The same databases, read without regard to the checksums of pages. This is for the last copy
+    /// of the data: the damage may be in a part of the page that is not used.
+    #[must_use]
+    pub fn accepting_damaged_pages(self) -> Self {
+        Self {
+            damaged_pages: DamagedPages::Accept,
+            ..self
+        }
+    }
+
+    /// Writes a database anew if a page fails its checksum, and answers whether it did. The rows
+    /// are copied as they are, so only their own checksums can still tell a damaged one. Reads the
+    /// whole file, and needs free disk space of twice its content to write it.
+    ///
+    /// # Errors
+    /// When the pages make no trees, or the disk fails or is full. Nothing has changed then.
+    pub fn repair(&self, layout: &Layout) -> Result<bool, DatabaseError> {
+        let checked = |damaged_pages| {
+            let databases = Self {
+                damaged_pages,
+                ..self.clone()
+            };
+            let connection = databases.writer(layout, Synchronous::Full, OpenMode::MustExist)?;
+            quick_check(&connection, &self.path(layout.file))?;
+            Ok(connection)
+        };
+        match checked(DamagedPages::Refuse) {
+            Err(DatabaseError::Corrupt { .. }) => {}
+            intact_or_failed => return intact_or_failed.map(|_| false),
+        }
+        let connection = checked(DamagedPages::Accept)?;
+        write_anew(&connection, layout).map_err(|error| connection.error(error))?;
+        Ok(true)
     }
 
     /// The directory of the files.
@@ -216,7 +261,11 @@ impl Databases {
         connection
             .pragma_update(None, "page_size", layout.page_bytes)
             .map_err(sql)?;
-        if layout.shrinks_in_steps && is_empty(&connection).map_err(sql)? {
+        let is_new = is_empty(&connection).map_err(sql)?;
+        if is_new && layout.page_checksums {
+            reserve_checksums(&connection).map_err(sql)?;
+        }
+        if is_new && layout.shrinks_in_steps {
             connection
                 .pragma_update(None, "auto_vacuum", "INCREMENTAL")
                 .map_err(sql)?;
@@ -263,8 +312,15 @@ impl Databases {
     ) -> Result<DatabaseConnection, DatabaseError> {
         let file = self.path(layout.file);
         let registration = Registration::new(self.clone(), layout);
-        let opened = match &self.vfs {
-            Some(vfs) => Connection::open_with_flags_and_vfs(&file, flags, vfs.as_str()),
+        let sql = |error| DatabaseError::new(&file, error);
+        let checksums = layout.page_checksums.then(|| {
+            let checksums = PageChecksums::new(layout.page_bytes, self.damaged_pages);
+            ChecksumVfs::new(self.vfs.as_deref(), checksums)
+        });
+        let checksums = checksums.transpose().map_err(sql)?;
+        let vfs = checksums.as_ref().map(ChecksumVfs::name);
+        let opened = match vfs.or(self.vfs.as_deref()) {
+            Some(vfs) => Connection::open_with_flags_and_vfs(&file, flags, vfs),
             None => Connection::open_with_flags(&file, flags),
         };
         let connection = opened.map_err(|error| match error.sqlite_error_code() {
@@ -273,7 +329,7 @@ impl Databases {
             }
             _ => DatabaseError::new(&file, error),
         })?;
-        let sql = |error| DatabaseError::new(&file, error);
+        let connection = DatabaseConnection::new(connection, checksums, registration);
         connection.busy_timeout(Duration::ZERO).map_err(sql)?;
         connection
             .pragma_update(None, "mmap_size", 0)
@@ -285,7 +341,7 @@ impl Databases {
             .set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)
             .map_err(sql)?;
         connection.set_prepared_statement_cache_capacity(layout.statements);
-        Ok(DatabaseConnection::new(connection, registration))
+        Ok(connection)
     }
 
     /// Checks the header without changing the file.
@@ -365,6 +421,7 @@ mod tests {
         wal_bytes: 1 << 20,
         synced: false,
         shrinks_in_steps: false,
+        page_checksums: false,
     };
     const TWO: Layout = Layout {
         formats: &[

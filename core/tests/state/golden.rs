@@ -35,7 +35,7 @@ use quorate::proto::store::{
     Token, TokenAdd, TokenRevoke, Tombstone, TrustSet, User, UserAdd, UserRole, Vote,
 };
 use quorate::state::{self, LAYOUT, State, StateError};
-use quorate::storage::sqlite::{DatabaseError, OpenMode};
+use quorate::storage::sqlite::{DatabaseError, OpenMode, Synchronous};
 
 use super::driver::Driver;
 
@@ -735,6 +735,7 @@ fn the_tables_of_a_format_never_change() {
         include_str!("../golden/state-format-2.sql"),
         include_str!("../golden/state-format-3.sql"),
         include_str!("../golden/state-format-4.sql"),
+        include_str!("../golden/state-format-5.sql"),
     ];
     let formats: Vec<&str> = LAYOUT.formats.iter().map(|format| format.trim()).collect();
     assert_eq!(formats, pinned.map(str::trim));
@@ -744,7 +745,8 @@ fn the_tables_of_a_format_never_change() {
 fn a_state_written_by_a_newer_version_is_left_alone() {
     let driver = Driver::new();
     let place = driver.place();
-    let newer = rusqlite::Connection::open(place.path(LAYOUT.file)).unwrap();
+    let newer = place.writer(&LAYOUT, Synchronous::Full, OpenMode::MustExist);
+    let newer = newer.unwrap();
     newer
         .pragma_update(None, "user_version", LAYOUT.formats.len() + 1)
         .unwrap();

@@ -92,8 +92,7 @@ impl<E: Engine> Cluster<'_, E> {
     pub fn damage(&mut self, damage: Damage, lasts: Duration) -> Outcome {
         let host = damage.host();
         let is_changing = self.changes.iter().any(|request| request.host == host);
-        let member = self.inner(host).map(|inner| inner.identity().node.0);
-        let Some(member) = member.filter(|_| !is_changing) else {
+        let Some(member) = self.running_member(host).filter(|_| !is_changing) else {
             return Outcome::Skipped("is not up, or about to change");
         };
         if !self.can_spare(member) {
@@ -133,8 +132,13 @@ impl<E: Engine> Cluster<'_, E> {
     /// The member that lives on a machine, or was the last one there. The invariants do not know a
     /// spare, because it has never opened a log.
     fn member(&self, host: HostId) -> Option<u64> {
-        let here = self.inner(host).map(|inner| inner.identity().node.0);
-        here.or_else(|| self.world.witness().member(host))
+        let running = self.running_member(host);
+        running.or_else(|| self.world.witness().member(host))
+    }
+
+    /// The member whose node is up on a machine.
+    fn running_member(&self, host: HostId) -> Option<u64> {
+        self.inner(host).map(|inner| inner.identity().node.0)
     }
 
     /// Replaces a node that reports damage on its disk.
@@ -276,7 +280,7 @@ impl<E: Engine> Cluster<'_, E> {
         if dies && self.changes.iter().any(|request| request.dead().is_some()) {
             return Outcome::Skipped("another one is dead already");
         }
-        let Some(member) = self.inner(host).map(|inner| inner.identity().node.0) else {
+        let Some(member) = self.running_member(host) else {
             return Outcome::Skipped("is not up");
         };
         if dies && !self.can_spare(member) {

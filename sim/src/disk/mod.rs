@@ -30,7 +30,7 @@
 //! of files. Every operation passes `state`, which has the fuse, the faults and the counters.
 //! `power` says without a lock whether the disk has power. `lock` holds SQLite's locks and shared
 //! memory, and `handle` is an open file. `vfs` has the C functions over it, which are the only
-//! unsafe code of the project. `files` has the small files beside the databases, and `faults` the
+//! unsafe code of this crate. `files` has the small files beside the databases, and `faults` the
 //! vocabulary.
 
 mod faults;

@@ -1,6 +1,6 @@
 //! The disk as SQLite sees it: a table of C functions over [`Handle`].
 //!
-//! This is the only `unsafe` code of the project, and it decides nothing. Each function turns C
+//! This is the only `unsafe` code of this crate, and it decides nothing. Each function turns C
 //! arguments into a call of safe code, and the answer into a result code. The comments below rely
 //! on what SQLite promises in its documentation of `sqlite3_vfs` and `sqlite3_io_methods`:
 //!
@@ -9,12 +9,10 @@
 //!    returned, or when `xOpen` left `pMethods` null.
 //! 2. Calls on one file do not overlap.
 //! 3. Names are NUL-terminated, and buffers are as long as the length beside them says.
-//! 4. The `sqlite3_vfs` is the registered one, and lives until it is unregistered.
+//! 4. The `sqlite3_vfs` is the registered one, or a node's copy of it. It lives until it is
+//!    unregistered.
 
-#![expect(
-    unsafe_code,
-    reason = "a SQLite VFS is a table of C functions; nothing else in the project needs unsafe code"
-)]
+#![expect(unsafe_code, reason = "a SQLite VFS is a table of C functions")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::mem::size_of;

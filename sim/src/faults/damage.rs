@@ -14,16 +14,15 @@
 //! | the write-ahead file of the log, before its last transaction | frames with what was synced stand behind it |
 //! | a log that ends early | peers that remember more |
 //! | a hole in the log, or a state that ends before the log begins | a comparison of the two |
+//! | a page of the state, in its file or in the write-ahead file | a checksum in the page |
 //! | members, tokens, tombstones, the membership, the counters | a checksum in the row |
 //! | a version of a key | a checksum behind its value, over its rows in both tables |
 //! | pages that make no tree | SQLite |
 //!
-//! Some damage is not found by the node itself, because SQLite's pages have no checksum. A key that
-//! has changed in the index is not found and not missed. A changed revision in the counters is
-//! believed by the shortest reads. In a cluster the digests of the states then differ. And no page
-//! says how old it is: if the write is lost that moves a page from the write-ahead file to its
-//! database, the node goes on with the old page. So the faults of a schedule lose and misdirect
-//! writes only in write-ahead files, whose frames are chained ([`Reach`](crate::disk::Reach)).
+//! Some damage is not found by the node itself, because no page says how old it is or where it
+//! belongs. If the write is lost that moves a page from the write-ahead file to its database, the
+//! node goes on with the old page. So the faults of a schedule lose and misdirect writes only in
+//! write-ahead files, whose frames are chained ([`Reach`](crate::disk::Reach)).
 
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::proto::store::command::Body;
 use quorate::proto::store::{LeaseGrant, LeaseRevoke};
-use quorate::raft::config::Timing;
+use quorate::raft::config::{Timing, Trimming};
 use quorate::state::{Rejection, Response};
 use quorate_sim::cluster::{Cluster, Failure, in_cluster};
 use quorate_sim::disk::DiskSpeed;
@@ -34,6 +34,7 @@ over_both_engines![
     cluster_is_not_founded_in_1970,
     three_nodes_survive_a_failure_soon,
     leader_whose_disk_stands_still_is_replaced,
+    follower_whose_disk_stands_still_acknowledges_no_snapshot,
 ];
 
 /// The certificates of such a cluster would have expired before the first client comes.
@@ -346,6 +347,35 @@ fn write_without_a_quorum_is_unknown_and_write_without_a_leader_is_refused<E: En
         cluster.converge(secs(30)).expect("they find each other");
         assert_eq!(cluster.get(leader, "second"), None, "it was refused");
         assert_eq!(put(cluster, follower, "third"), Ok(()));
+        cluster.assert_sound();
+    });
+}
+
+/// The leader purges entries that the follower has in memory only, and sends a snapshot of them.
+/// If the follower acknowledged it, it would take its disk for an older image after the crash.
+fn follower_whose_disk_stands_still_acknowledges_no_snapshot<E: Engine>() {
+    let options = Options {
+        trimming: Trimming {
+            snapshot_every: 40,
+            keep: 5,
+        },
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(22), options, Keep::Last(60), |cluster| {
+        let leader = cluster.leader().expect("a cluster that was formed has one");
+        let stalled = 1 + leader % 3;
+        let _ = cluster.world().stall_disk(HostId::new(stalled), secs(30));
+        for number in 0..60 {
+            let value = number.to_string();
+            cluster.put(leader, "key", &value).expect("two are enough");
+            cluster.advance(Duration::from_millis(100));
+        }
+        cluster.advance(secs(3));
+        assert!(cluster.world().witness().told().contains_key("log-purged"));
+        let _ = cluster.node(stalled).crash().start();
+        let converged = cluster.converge(secs(60));
+        converged.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));
+        assert_eq!(cluster.get(stalled, "key").as_deref(), Some("59"));
         cluster.assert_sound();
     });
 }

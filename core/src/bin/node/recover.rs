@@ -93,6 +93,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             "This node is the only member of epoch {}; the revision is {}.",
             recovered.epoch, recovered.revision
         );
+        if recovered.repaired {
+            say!("state.db had damaged pages and was written anew. A damaged value is reported when it is read. A damaged name of a key is not, so compare the keys with a backup.");
+        }
         if recovered.new_authority {
             say!("The signing key was not here, so the cluster has a new certificate authority. Clients need new certificates.");
         }

@@ -1,0 +1,293 @@
+//! A checksum at the end of each page of a database.
+//!
+//! SQLite believes what it reads. A key that has changed in an index is not found and not missed,
+//! and a changed number is counted on. So a database reserves the last bytes of each page
+//! ([`Layout::page_checksums`](super::sqlite::Layout::page_checksums)). They are filled when the
+//! page is written, and checked when it is read, in the database file and in the write-ahead log.
+//! The idea is that of SQLite's [checksum VFS](https://www.sqlite.org/cksumvfs.html).
+//!
+//! A checksum does not say where a page belongs, or how old it is.
+//!
+//! # Other programs
+//!
+//! SQLite computes the checksum of a frame of the write-ahead log before the page gets here. So the
+//! reserved bytes hold the words `c, -c, -c`, which add nothing to SQLite's two running sums. Every
+//! SQLite can therefore read these files, recover the log and run a checkpoint. A page that another
+//! program has changed counts as damaged.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+/// Bytes that are reserved at the end of each page. No single bit turns this number into 0.
+pub(super) const RESERVED_BYTES: u8 = 12;
+/// Where the header of a database says how many bytes are reserved.
+const RESERVED_AT: usize = 20;
+
+/// The files of a database that hold pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PageFile {
+    Database,
+    WriteAheadLog,
+}
+
+/// What happens to a page that fails its checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DamagedPages {
+    /// The read fails.
+    Refuse,
+    /// The page is used as it is.
+    Accept,
+}
+
+/// A page fails its checksum.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DamagedPage;
+
+/// Writes and checks the checksums of the pages of one connection.
+#[derive(Debug)]
+pub(super) struct PageChecksums {
+    page_bytes: usize,
+    damaged: DamagedPages,
+    /// From the header, which SQLite reads before any page. It is 0 in a database that was created
+    /// without checksums.
+    reserved: AtomicU8,
+}
+
+impl PageChecksums {
+    pub(super) fn new(page_bytes: u32, damaged: DamagedPages) -> Self {
+        Self {
+            page_bytes: usize::try_from(page_bytes).expect("a page fits into memory"),
+            damaged,
+            reserved: AtomicU8::new(0),
+        }
+    }
+
+    /// Checks what was read at `offset`, if it is a page. SQLite gets zeros in place of the
+    /// checksum, so that damage there does not get into the sums of the write-ahead log.
+    pub(super) fn check(
+        &self,
+        file: PageFile,
+        offset: i64,
+        bytes: &mut [u8],
+    ) -> Result<(), DamagedPage> {
+        let reserved = self.reserved(file, offset, bytes);
+        if reserved == 0 || bytes.len() != self.page_bytes {
+            return Ok(());
+        }
+        if self.damaged == DamagedPages::Refuse && !is_intact(bytes) {
+            return Err(DamagedPage);
+        }
+        if reserved == RESERVED_BYTES {
+            bytes[self.page_bytes - usize::from(RESERVED_BYTES)..].fill(0);
+        }
+        Ok(())
+    }
+
+    /// The bytes to write at `offset`. A page is copied to `buffer` and gets its checksum there.
+    pub(super) fn seal<'b>(
+        &self,
+        file: PageFile,
+        offset: i64,
+        bytes: &'b [u8],
+        buffer: &'b mut Vec<u8>,
+    ) -> &'b [u8] {
+        if self.reserved(file, offset, bytes) != RESERVED_BYTES || bytes.len() != self.page_bytes {
+            return bytes;
+        }
+        let (content, _) = split(bytes);
+        buffer.clear();
+        buffer.extend_from_slice(content);
+        buffer.extend_from_slice(checksum(content).as_flattened());
+        buffer
+    }
+
+    /// The number of reserved bytes. It is learned from `bytes` if they hold the header.
+    fn reserved(&self, file: PageFile, offset: i64, bytes: &[u8]) -> u8 {
+        if let (PageFile::Database, 0, Some(reserved)) = (file, offset, bytes.get(RESERVED_AT)) {
+            self.reserved.store(*reserved, Ordering::Relaxed);
+        }
+        self.reserved.load(Ordering::Relaxed)
+    }
+}
+
+/// A page of zeros passes, because a file has such pages where it has grown and was not written.
+/// It is no part of any tree, and a value in it fails its own checksum.
+fn is_intact(page: &[u8]) -> bool {
+    let (content, stored) = split(page);
+    stored == checksum(content).as_flattened() || page.iter().all(|byte| *byte == 0)
+}
+
+fn split(page: &[u8]) -> (&[u8], &[u8]) {
+    page.split_at(page.len() - usize::from(RESERVED_BYTES))
+}
+
+/// CRC-32 and twice its negative. SQLite sums words in the byte order of the machine.
+fn checksum(content: &[u8]) -> [[u8; 4]; 3] {
+    let sum = crc32fast::hash(content);
+    [sum, sum.wrapping_neg(), sum.wrapping_neg()].map(u32::to_ne_bytes)
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the tests play a broken disk")]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::FileExt;
+
+    use rusqlite::Connection;
+
+    use super::*;
+    use crate::storage::sqlite::{
+        DatabaseConnection, DatabaseError, Databases, Layout, OpenMode, Synchronous, quick_check,
+    };
+
+    const CHECKED: Layout = Layout {
+        file: "some.db",
+        application_id: 0x7177_7433,
+        formats: &["CREATE TABLE thing (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID"],
+        page_bytes: 512,
+        cache_kib: 64,
+        statements: 8,
+        wal_bytes: 1 << 20,
+        synced: false,
+        shrinks_in_steps: true,
+        page_checksums: true,
+    };
+    /// As databases were created before their pages had checksums.
+    const OLD: Layout = Layout {
+        page_checksums: false,
+        ..CHECKED
+    };
+
+    struct Written {
+        directory: tempfile::TempDir,
+        writer: DatabaseConnection,
+    }
+
+    impl Written {
+        /// Two rows, in the write-ahead log. One of them is longer than a page.
+        fn new(layout: &Layout) -> Self {
+            let directory = tempfile::tempdir().unwrap();
+            let writer = open(&Databases::new(directory.path(), None), layout);
+            let rows = "INSERT INTO thing VALUES ('short', x'07'), ('long', randomblob(1200))";
+            writer.execute(rows, []).unwrap();
+            Self { directory, writer }
+        }
+
+        fn databases(&self) -> Databases {
+            Databases::new(self.directory.path(), None)
+        }
+
+        fn checkpoint(&self) {
+            let all = "PRAGMA wal_checkpoint(TRUNCATE)";
+            self.writer.query_row(all, [], |_| Ok(())).unwrap();
+        }
+
+        fn bytes(&self, name: &str) -> Vec<u8> {
+            fs::read(self.directory.path().join(name)).unwrap()
+        }
+
+        fn flip(&self, name: &str, at: usize) {
+            let flipped = self.bytes(name)[at] ^ 1 << (at % 8);
+            let path = self.directory.path().join(name);
+            let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+            file.write_all_at(&[flipped], at.try_into().unwrap())
+                .unwrap();
+        }
+
+        /// Reads every page through a new connection.
+        fn check(&self) -> Result<(), DatabaseError> {
+            let reader = self.databases().reader(&CHECKED)?;
+            quick_check(&reader, CHECKED.file)
+        }
+    }
+
+    fn open(databases: &Databases, layout: &Layout) -> DatabaseConnection {
+        let opened = databases.writer(layout, Synchronous::Normal, OpenMode::CreateIfMissing);
+        opened.unwrap()
+    }
+
+    fn rows(connection: &Connection) -> i64 {
+        let count = connection.query_row("SELECT count(*) FROM thing", [], |row| row.get(0));
+        count.unwrap()
+    }
+
+    #[test]
+    fn flipped_bit_is_found_anywhere_in_the_database_file() {
+        let written = Written::new(&CHECKED);
+        written.checkpoint();
+        let bytes = written.bytes("some.db");
+        assert_eq!(bytes[RESERVED_AT], RESERVED_BYTES);
+        for at in 0..bytes.len() {
+            written.flip("some.db", at);
+            assert!(written.check().is_err(), "byte {at}");
+            written.flip("some.db", at);
+        }
+        written.check().unwrap();
+    }
+
+    #[test]
+    fn flipped_bit_in_the_write_ahead_log_of_an_open_database_is_damage() {
+        let written = Written::new(&CHECKED);
+        let end = written.bytes("some.db-wal").len();
+        for at in end - 512..end {
+            written.flip("some.db-wal", at);
+            let reader = written.databases().reader(&CHECKED).unwrap();
+            let all = "SELECT max(hex(value)) FROM thing";
+            let failed = reader.query_row(all, [], |_| Ok(())).unwrap_err();
+            let failed = DatabaseError::new(CHECKED.file, failed);
+            assert!(matches!(failed, DatabaseError::Corrupt { .. }), "{failed}");
+            written.flip("some.db-wal", at);
+        }
+        written.check().unwrap();
+    }
+
+    #[test]
+    fn another_program_recovers_the_log_and_its_checkpoint_does_no_harm() {
+        let Written { directory, writer } = Written::new(&CHECKED);
+        drop(writer);
+        let other = Connection::open(directory.path().join(CHECKED.file)).unwrap();
+        assert_eq!(rows(&other), 2);
+        drop(other);
+        assert!(!directory.path().join("some.db-wal").exists());
+        let ours = open(&Databases::new(directory.path(), None), &CHECKED);
+        quick_check(&ours, CHECKED.file).unwrap();
+        assert_eq!(rows(&ours), 2);
+    }
+
+    #[test]
+    fn database_without_checksums_is_read_and_written_as_before() {
+        let Written { directory, writer } = Written::new(&OLD);
+        drop(writer);
+        let writer = open(&Databases::new(directory.path(), None), &CHECKED);
+        let more = "INSERT INTO thing VALUES ('more', randomblob(1200)); VACUUM";
+        writer.execute_batch(more).unwrap();
+        let written = Written { directory, writer };
+        written.checkpoint();
+        assert_eq!(written.bytes("some.db")[RESERVED_AT], 0);
+        written.check().unwrap();
+        assert_eq!(rows(&written.writer), 3);
+    }
+
+    #[test]
+    fn repair_keeps_the_rows_of_a_damaged_page_and_leaves_an_intact_database_alone() {
+        let written = Written::new(&CHECKED);
+        written.checkpoint();
+        assert!(!written.databases().repair(&CHECKED).unwrap());
+        // The middle of the table's page, which is the third, is not used.
+        written.flip("some.db", 2 * 512 + 100);
+        assert!(written.check().is_err());
+        assert!(written.databases().repair(&CHECKED).unwrap());
+        written.check().unwrap();
+        assert_eq!(rows(&written.databases().reader(&CHECKED).unwrap()), 2);
+    }
+
+    #[test]
+    fn repair_fails_when_the_pages_make_no_tree() {
+        let written = Written::new(&CHECKED);
+        written.checkpoint();
+        written.flip("some.db", 2 * 512);
+        let damaged = written.bytes("some.db");
+        let failed = written.databases().repair(&CHECKED).unwrap_err();
+        assert!(matches!(failed, DatabaseError::Corrupt { .. }), "{failed}");
+        assert_eq!(written.bytes("some.db"), damaged, "it is evidence");
+    }
+}

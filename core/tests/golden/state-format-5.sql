@@ -1,0 +1,1 @@
+/* The pages of a new database have checksums. */
