@@ -126,3 +126,48 @@ fn thousands_of_orders_of_unknown_puts_are_followed_at_once() {
     // Four puts cannot make five revisions.
     assert_eq!(verdict(&[0, 2, 4, 6]), Verdict::Fail);
 }
+
+/// Forty-eight requests wait during a partition. Every other one is a transaction that builds on
+/// the put before it. Three pairs of four take effect, and `surplus` is added to one version.
+fn lost_pairs(surplus: u32) -> Verdict {
+    let mut events = String::new();
+    let (mut revision, mut keys) = (1, [(0, 0, 0, 0); 3]);
+    for number in (0..48).step_by(2) {
+        let (one, other) = (number / 2 % 3, (number / 2 + 1) % 3);
+        lose_put(&mut events, number, &format!("a{one}"));
+        let next = number + 1;
+        let compare =
+            format!(r#"{{"key":"a{one}","target":"value","result":"=","operand":{number}}}"#);
+        let put = format!(r#"{{"f":"put","key":"a{other}","value":{next}}}"#);
+        let txn =
+            format!(r#""f":"txn","value":{{"compare":[{compare}],"then":[{put}],"else":[]}}"#);
+        for kind in ["invoke", "info"] {
+            let process = next + 10;
+            writeln!(events, r#"{{"process":{process},"type":"{kind}",{txn}}}"#).unwrap();
+        }
+        if number % 8 != 4 {
+            for (key, value) in [(one, number), (other, next)] {
+                revision += 1;
+                let (_, create, _, version) = keys[key];
+                let create = if version == 0 { revision } else { create };
+                keys[key] = (value, create, revision, version + 1);
+            }
+        }
+    }
+    keys[0].3 += surplus;
+    let kvs = (0..).zip(keys).map(|(key, (value, create, modified, version))| {
+        format!(r#"{{"key":"a{key}","value":{value},"create":{create},"mod":{modified},"version":{version}}}"#)
+    });
+    let kvs = kvs.collect::<Vec<_>>().join(",");
+    let asked = r#""f":"get","value":{"key":"a","end":"b"}"#;
+    writeln!(events, r#"{{"process":1,"type":"invoke",{asked}}}"#).unwrap();
+    let answered = format!(r#""f":"get","value":{{"revision":{revision},"kvs":[{kvs}]}}"#);
+    writeln!(events, r#"{{"process":1,"type":"ok",{answered}}}"#).unwrap();
+    judged(&events)
+}
+
+#[test]
+fn a_sample_of_too_many_orders_can_pass_a_history_and_never_fails_one() {
+    assert_eq!(lost_pairs(0), Verdict::Pass);
+    assert_eq!(lost_pairs(1), Verdict::Unknown);
+}

@@ -9,18 +9,23 @@
 //! So the history is replayed once in the order of revisions, over a *set* of candidate states. The
 //! set grows where several requests could have made a revision, and shrinks where an answer
 //! excludes candidates.
+//!
+//! Dozens of unknown requests in a row have too many orders for that. But very many of these orders
+//! explain the answers, and one is enough. So the replay is then repeated with a sample of the
+//! candidates (a beam search). That can show that a history is legal, and never that it is not.
 
 use std::hash::{Hash, Hasher};
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::observed::{Observed, equivalents};
 use super::{Call, Etcd, Request, State};
 use crate::model::{Decision, Model, OPEN, Timed};
 
-/// Most candidates at a time. They take some tens of MiB. Beyond this number the history is left to
-/// a search.
+/// Most candidates at a time. They take some tens of MiB.
 const MOST_CANDIDATES: usize = 1 << 15;
+/// The sizes of the samples that are tried in turn. After them the history is left to a search.
+const SAMPLES: [usize; 2] = [1 << 8, 1 << 12];
 
 /// One possible course of the history so far.
 #[derive(Clone)]
@@ -48,7 +53,7 @@ impl Hash for Candidate {
 }
 
 /// Decides a history in which every answer carries its revision and no lease occurs. Returns `None`
-/// for all others, and when there are too many candidates.
+/// for all others, and when there are too many candidates and no sample explains the answers.
 pub(super) fn decide(model: &Etcd, calls: &[Timed<Call>]) -> Option<Decision> {
     Some(match order(model, calls)? {
         Ok(_) => Decision::Linearizable,
@@ -94,8 +99,13 @@ pub(super) fn order(model: &Etcd, calls: &[Timed<Call>]) -> Option<Result<Vec<u3
         requests: &unknown_outcome,
         equivalents: &equivalents(&unknown_outcome, calls),
         observed: &observed,
+        sample: None,
     };
-    let made = replay(&unknown, &answered)?;
+    let by_sample = |size| {
+        let sample = Some(size);
+        replay(&Unknown { sample, ..unknown }, &answered).filter(Result::is_ok)
+    };
+    let made = replay(&unknown, &answered).or_else(|| SAMPLES.into_iter().find_map(by_sample))?;
     Some(made.map(|made| in_order(&made, &answered)))
 }
 
@@ -150,6 +160,8 @@ struct Unknown<'a> {
     /// For each request, the index of an earlier equivalent request that must be used first.
     equivalents: &'a [Option<u32>],
     observed: &'a Observed,
+    /// How many candidates go on to the next revision, if not all do.
+    sample: Option<usize>,
 }
 
 /// Replays the answers in the order of revisions. Returns [`Candidate::made`] of one course that
@@ -289,12 +301,37 @@ fn fill(
                 there.insert(candidate);
             }
             if next.len() + there.len() > MOST_CANDIDATES {
-                return None;
+                next = sampled(next, unknown.sample?);
             }
         }
-        unfinished = next;
+        unfinished = match unknown.sample {
+            Some(size) => sampled(next, size),
+            None => next,
+        };
     }
     Some(there.into_iter().collect())
+}
+
+/// At most `size` of the candidates. Later answers tell how often each key was put, so the sample
+/// spreads evenly over these numbers. Among equals it prefers those that have used the earliest
+/// requests, because requests mostly take effect in the order in which they were sent.
+fn sampled(candidates: FxHashSet<Candidate>, size: usize) -> FxHashSet<Candidate> {
+    if candidates.len() <= size {
+        return candidates;
+    }
+    let lateness = |candidate: &Candidate| candidate.used.iter().copied().map(u64::from).sum();
+    let mut candidates: Vec<Candidate> = candidates.into_iter().collect();
+    candidates.sort_by_cached_key::<u64, _>(lateness);
+    let mut taken: FxHashMap<Vec<i64>, usize> = FxHashMap::default();
+    let mut ranked: Vec<(usize, Candidate)> = Vec::with_capacity(candidates.len());
+    for candidate in candidates {
+        let equals = taken.entry(candidate.state.versions().collect());
+        let rank = equals.and_modify(|rank| *rank += 1).or_default();
+        ranked.push((*rank, candidate));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let first = ranked.into_iter().take(size);
+    first.map(|(_, candidate)| candidate).collect()
 }
 
 /// The candidates after one more unknown request that was invoked before `soonest`.

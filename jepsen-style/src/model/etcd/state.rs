@@ -104,6 +104,11 @@ impl State {
         }
     }
 
+    /// The versions of all keys, in the order of the keys.
+    pub(super) fn versions(&self) -> impl Iterator<Item = i64> {
+        self.keys.values().map(|stored| stored.version)
+    }
+
     /// Approximate number of bytes in the maps. Maps that two states share are counted twice.
     pub(super) fn heap_bytes(&self) -> usize {
         // A node of a B-tree is about three quarters full.
