@@ -7,8 +7,8 @@
 //!    calls `xClose` once, and no method after it.
 //! 2. Buffers are as long as the length beside them says.
 //! 3. The other VFS stays registered while a connection is opened, and lives while it is open.
-//! 4. The other VFS finds its own data through `pAppData` and behind `pMethods` in the file, and not
-//!    through the address of a table of functions.
+//! 4. The other VFS finds its own data through `pAppData` and behind `pMethods` in the file, and
+//!    not through the address of a table of functions.
 //!
 //! The other VFS has to report `SQLITE_IOCAP_POWERSAFE_OVERWRITE`, as both do. Otherwise SQLite
 //! writes some pages of the write-ahead log in two parts, and they get no checksum.
