@@ -56,6 +56,7 @@ impl Deref for DatabaseConnection {
     }
 }
 
+/// For transactions. The connection must not be replaced, because it needs the VFS beside it.
 impl DerefMut for DatabaseConnection {
     fn deref_mut(&mut self) -> &mut Connection {
         &mut self.connection

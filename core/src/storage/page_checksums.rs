@@ -8,6 +8,10 @@
 //!
 //! A checksum does not say where a page belongs, or how old it is.
 //!
+//! A checkpoint copies pages as they are, so a damaged page is found by the next read of it. If the
+//! checkpoint ended there, the file would have some new pages. SQLite's next recovery would cut the
+//! log at the damage and put older pages beside them, each with a valid checksum.
+//!
 //! # Other programs
 //!
 //! SQLite computes the checksum of a frame of the write-ahead log before the page gets here. So the
@@ -15,19 +19,14 @@
 //! SQLite can therefore read these files, recover the log and run a checkpoint. A page that another
 //! program has changed counts as damaged.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 /// Bytes that are reserved at the end of each page. No single bit turns this number into 0.
 pub(super) const RESERVED_BYTES: u8 = 12;
-/// Where the header of a database says how many bytes are reserved.
+/// The beginning of the first page, and of no other page.
+const HEADER: &[u8] = b"SQLite format 3\0";
+/// Where the first page says how many bytes are reserved.
 const RESERVED_AT: usize = 20;
-
-/// The files of a database that hold pages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PageFile {
-    Database,
-    WriteAheadLog,
-}
 
 /// What happens to a page that fails its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,9 +46,10 @@ pub(super) struct DamagedPage;
 pub(super) struct PageChecksums {
     page_bytes: usize,
     damaged: DamagedPages,
-    /// From the header, which SQLite reads before any page. It is 0 in a database that was created
-    /// without checksums.
+    /// From the first page, which SQLite reads before any other. It is 0 in a database that was
+    /// created without checksums.
     reserved: AtomicU8,
+    in_checkpoint: AtomicBool,
 }
 
 impl PageChecksums {
@@ -58,22 +58,20 @@ impl PageChecksums {
             page_bytes: usize::try_from(page_bytes).expect("a page fits into memory"),
             damaged,
             reserved: AtomicU8::new(0),
+            in_checkpoint: AtomicBool::new(false),
         }
     }
 
-    /// Checks what was read at `offset`, if it is a page. SQLite gets zeros in place of the
-    /// checksum, so that damage there does not get into the sums of the write-ahead log.
-    pub(super) fn check(
-        &self,
-        file: PageFile,
-        offset: i64,
-        bytes: &mut [u8],
-    ) -> Result<(), DamagedPage> {
-        let reserved = self.reserved(file, offset, bytes);
-        if reserved == 0 || bytes.len() != self.page_bytes {
-            return Ok(());
-        }
-        if self.damaged == DamagedPages::Refuse && !is_intact(bytes) {
+    /// Notes that a checkpoint begins or ends to copy pages.
+    pub(super) fn set_in_checkpoint(&self, in_checkpoint: bool) {
+        self.in_checkpoint.store(in_checkpoint, Ordering::Relaxed);
+    }
+
+    /// Checks what was read, if it is a page. SQLite gets zeros in place of the checksum, so that
+    /// damage there does not get into the sums of the write-ahead log.
+    pub(super) fn check(&self, bytes: &mut [u8]) -> Result<(), DamagedPage> {
+        let reserved = self.reserved_in(bytes);
+        if reserved != 0 && self.damaged == DamagedPages::Refuse && !is_intact(bytes) {
             return Err(DamagedPage);
         }
         if reserved == RESERVED_BYTES {
@@ -82,15 +80,9 @@ impl PageChecksums {
         Ok(())
     }
 
-    /// The bytes to write at `offset`. A page is copied to `buffer` and gets its checksum there.
-    pub(super) fn seal<'b>(
-        &self,
-        file: PageFile,
-        offset: i64,
-        bytes: &'b [u8],
-        buffer: &'b mut Vec<u8>,
-    ) -> &'b [u8] {
-        if self.reserved(file, offset, bytes) != RESERVED_BYTES || bytes.len() != self.page_bytes {
+    /// The bytes to write. A page is copied to `buffer` and gets its checksum there.
+    pub(super) fn seal<'b>(&self, bytes: &'b [u8], buffer: &'b mut Vec<u8>) -> &'b [u8] {
+        if self.reserved_in(bytes) != RESERVED_BYTES {
             return bytes;
         }
         let (content, _) = split(bytes);
@@ -100,10 +92,13 @@ impl PageChecksums {
         buffer
     }
 
-    /// The number of reserved bytes. It is learned from `bytes` if they hold the header.
-    fn reserved(&self, file: PageFile, offset: i64, bytes: &[u8]) -> u8 {
-        if let (PageFile::Database, 0, Some(reserved)) = (file, offset, bytes.get(RESERVED_AT)) {
-            self.reserved.store(*reserved, Ordering::Relaxed);
+    /// How many of these bytes are reserved; 0 if they are no page, or a checkpoint copies them.
+    fn reserved_in(&self, bytes: &[u8]) -> u8 {
+        if bytes.len() != self.page_bytes || self.in_checkpoint.load(Ordering::Relaxed) {
+            return 0;
+        }
+        if bytes.starts_with(HEADER) {
+            self.reserved.store(bytes[RESERVED_AT], Ordering::Relaxed);
         }
         self.reserved.load(Ordering::Relaxed)
     }
@@ -237,6 +232,26 @@ mod tests {
             assert!(matches!(failed, DatabaseError::Corrupt { .. }), "{failed}");
             written.flip("some.db-wal", at);
         }
+        written.check().unwrap();
+    }
+
+    #[test]
+    fn checkpoint_copies_a_damaged_page_and_it_stays_damaged() {
+        let written = Written::new(&CHECKED);
+        written.flip("some.db-wal", written.bytes("some.db-wal").len() - 100);
+        written.checkpoint();
+        assert!(written.bytes("some.db-wal").is_empty());
+        assert!(written.check().is_err());
+    }
+
+    #[test]
+    fn damaged_header_in_the_file_does_no_harm_while_the_log_has_a_newer_one() {
+        let written = Written::new(&CHECKED);
+        written.flip("some.db", RESERVED_AT);
+        let more = "INSERT INTO thing VALUES ('more', randomblob(1200))";
+        let writer = open(&written.databases(), &CHECKED);
+        writer.execute(more, []).unwrap();
+        written.checkpoint();
         written.check().unwrap();
     }
 

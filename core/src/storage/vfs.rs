@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rusqlite::{Connection, ffi};
 
-use super::page_checksums::{DamagedPage, PageChecksums, PageFile, RESERVED_BYTES};
+use super::page_checksums::{DamagedPage, PageChecksums, RESERVED_BYTES};
 
 /// Makes the names of the entries in SQLite's list unique.
 static REGISTERED: AtomicU64 = AtomicU64::new(0);
@@ -52,7 +52,6 @@ struct Methods {
     table: ffi::sqlite3_io_methods,
     other: ffi::sqlite3_io_methods,
     checksums: Arc<PageChecksums>,
-    file: PageFile,
     /// Holds the page that is being written.
     buffer: Vec<u8>,
 }
@@ -147,11 +146,10 @@ unsafe extern "C" fn open(
         let code = open(other, name, file, flags, flags_out);
         (&(*entry).checksums, code)
     };
-    let kind = match (code, flags) {
-        (ffi::SQLITE_OK, _) if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => PageFile::Database,
-        (ffi::SQLITE_OK, _) if flags & ffi::SQLITE_OPEN_WAL != 0 => PageFile::WriteAheadLog,
-        _ => return code,
-    };
+    let has_pages = flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0;
+    if code != ffi::SQLITE_OK || !has_pages {
+        return code;
+    }
     // SAFETY: an open file has methods.
     let other = unsafe { *(*file).pMethods };
     let methods = Box::new(Methods {
@@ -161,12 +159,12 @@ unsafe extern "C" fn open(
             xClose: Some(close),
             xRead: Some(read),
             xWrite: Some(write),
+            xFileControl: Some(file_control),
             xDeviceCharacteristics: Some(device_characteristics),
             ..other
         },
         other,
         checksums: Arc::clone(checksums),
-        file: kind,
         buffer: Vec::new(),
     });
     // SAFETY: rule 4. Only `close` frees the methods.
@@ -201,17 +199,17 @@ unsafe extern "C" fn read(
     let Ok(length) = usize::try_from(size) else {
         return ffi::SQLITE_IOERR_READ;
     };
-    // SAFETY: rules 1 and 2. A read that succeeds has filled the whole buffer.
-    let (methods, bytes) = unsafe {
+    // SAFETY: rules 1 and 2. A short read has filled the rest of the buffer with zeros.
+    let (methods, code, bytes) = unsafe {
         let methods = methods(file);
         let code = methods.other.xRead.expect("every file reads")(file, out, size, offset);
-        if code != ffi::SQLITE_OK {
+        if !matches!(code, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) {
             return code;
         }
-        (methods, slice::from_raw_parts_mut(out.cast(), length))
+        (methods, code, slice::from_raw_parts_mut(out.cast(), length))
     };
-    match methods.checksums.check(methods.file, offset, bytes) {
-        Ok(()) => ffi::SQLITE_OK,
+    match methods.checksums.check(bytes) {
+        Ok(()) => code,
         Err(DamagedPage) => ffi::SQLITE_IOERR_DATA,
     }
 }
@@ -228,11 +226,27 @@ unsafe extern "C" fn write(
     // SAFETY: rules 1 and 2.
     let (methods, bytes) = unsafe { (methods(file), slice::from_raw_parts(data.cast(), length)) };
     let write = methods.other.xWrite.expect("every file writes");
-    let checksums = &methods.checksums;
-    let sealed = checksums.seal(methods.file, offset, bytes, &mut methods.buffer);
+    let sealed = methods.checksums.seal(bytes, &mut methods.buffer);
     assert_eq!(sealed.len(), length, "a checksum replaces reserved bytes");
     // SAFETY: rule 1, and `sealed` has `size` bytes.
     unsafe { write(file, sealed.as_ptr().cast(), size, offset) }
+}
+
+unsafe extern "C" fn file_control(
+    file: *mut ffi::sqlite3_file,
+    operation: c_int,
+    argument: *mut c_void,
+) -> c_int {
+    // SAFETY: rule 1.
+    let methods = unsafe { methods(file) };
+    match operation {
+        ffi::SQLITE_FCNTL_CKPT_START => methods.checksums.set_in_checkpoint(true),
+        ffi::SQLITE_FCNTL_CKPT_DONE => methods.checksums.set_in_checkpoint(false),
+        _ => {}
+    }
+    let control = methods.other.xFileControl.expect("every file has controls");
+    // SAFETY: rule 1, and the argument is passed on as it came.
+    unsafe { control(file, operation, argument) }
 }
 
 /// Keeps SQLite from reading parts of pages, which could not be checked.
