@@ -354,9 +354,17 @@ fn write_without_a_quorum_is_unknown_and_write_without_a_leader_is_refused<E: En
 /// The leader purges entries that the follower has in memory only, and sends a snapshot of them.
 /// If the follower acknowledged it, it would take its disk for an older image after the crash.
 fn follower_whose_disk_stands_still_acknowledges_no_snapshot<E: Engine>() {
+    // The leader has to repeat its append between its snapshot and its purge. That depends on the
+    // pace of the writes.
+    for pause in [0, 2, 5, 10, 20, 50] {
+        crash_after_a_snapshot_on_a_stalled_disk::<E>(Duration::from_millis(pause));
+    }
+}
+
+fn crash_after_a_snapshot_on_a_stalled_disk<E: Engine>(pause: Duration) {
     let options = Options {
         trimming: Trimming {
-            snapshot_every: 40,
+            snapshot_every: 48,
             keep: 5,
         },
         ..Options::none(3)
@@ -368,9 +376,9 @@ fn follower_whose_disk_stands_still_acknowledges_no_snapshot<E: Engine>() {
         for number in 0..60 {
             let value = number.to_string();
             cluster.put(leader, "key", &value).expect("two are enough");
-            cluster.advance(Duration::from_millis(100));
+            cluster.advance(pause);
         }
-        cluster.advance(secs(3));
+        cluster.advance(secs(2));
         assert!(cluster.world().witness().told().contains_key("log-purged"));
         let _ = cluster.node(stalled).crash().start();
         let converged = cluster.converge(secs(60));
