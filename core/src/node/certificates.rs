@@ -170,7 +170,7 @@ impl<R: Runtime> Certificates<R> {
         };
         let certificate = CertificateDer::from(certificate);
         let validity = Validity::of(&certificate).map_err(|error| error.to_string())?;
-        // Peers would refuse a certificate that is not valid yet, and the old one still is valid.
+        // Clients refuse a certificate that is not valid yet, and the old one still is valid.
         if let Some(why) = validity.not_good_yet(R::wall()) {
             return Err(why);
         }

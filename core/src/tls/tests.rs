@@ -186,12 +186,20 @@ fn an_expired_certificate_is_refused_on_either_side() {
 }
 
 #[test]
-fn a_signer_whose_clock_is_half_an_hour_early_does_no_harm() {
+fn a_signer_whose_clock_is_a_day_ahead_locks_nobody_out() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let early = cluster.issue(2, 10, World::wall() + Duration::from_secs(1_800));
-    between(&cluster, &early, &cluster.credentials(1)).unwrap();
-    let hours = cluster.issue(2, 10, World::wall() + Duration::from_secs(2 * 3_600));
-    assert!(refusal(between(&cluster, &hours, &cluster.credentials(1))).contains("not valid yet"));
+    let issued = |node, hours| cluster.issue(node, 10, World::wall() + Duration::from_hours(hours));
+    for hours in [0, 2, 24] {
+        between(&cluster, &issued(2, hours), &cluster.credentials(1)).unwrap();
+        between(&cluster, &cluster.credentials(2), &issued(1, hours)).unwrap();
+    }
+    let refused = between(&cluster, &issued(2, 26), &cluster.credentials(1));
+    assert!(refusal(refused).contains("not valid yet"));
+    let refused = between(&cluster, &cluster.credentials(2), &issued(1, 26));
+    assert!(refusal(refused).contains("not valid yet"));
+    let foreign = Cluster::new(CLUSTER, 101);
+    let early = foreign.issue(2, 10, World::wall() + Duration::from_hours(2));
+    assert!(between(&cluster, &early, &cluster.credentials(1)).is_err());
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! The certificate verifiers for rustls. The ordinary verifiers check chains, dates, names and
-//! signatures. These then reject more peers, and never accept more.
+//! signatures. These then reject more peers. They accept more in one case: a certificate that
+//! becomes valid within [`ACCEPTED_EARLY`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,6 +21,11 @@ use super::name::{PeerIdentity, client_uri, is_node_dns, public_key, uris};
 use super::peer::{PeerRefusal, judge, judge_api_client};
 use super::signature_cache::ed25519_once;
 use crate::membership::{MemberView, SharedView};
+
+/// A member accepts a certificate this long before it is valid. The clocks of its signer and its
+/// owner may both have been ahead, and a node that others refuse cannot ask for another one. A day
+/// covers a clock that was set to the wrong time zone.
+const ACCEPTED_EARLY: Duration = Duration::from_secs(24 * 3_600);
 
 /// Verifies nodes, on both sides of a connection between two of them.
 #[derive(Debug)]
@@ -67,10 +74,29 @@ impl PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        WebPkiClientVerifier::builder_with_provider(roots(&view.trusted)?, Arc::clone(&self.issued))
-            .build()
-            .map_err(other)?
-            .verify_client_cert(end_entity, intermediates, now)
+        let verifier = WebPkiClientVerifier::builder_with_provider(
+            roots(&view.trusted)?,
+            Arc::clone(&self.issued),
+        )
+        .build()
+        .map_err(other)?;
+        now_or_soon(now, |at| {
+            verifier.verify_client_cert(end_entity, intermediates, at)
+        })
+    }
+}
+
+/// Verifies at `now`, or at the certificate's beginning if that is within [`ACCEPTED_EARLY`].
+fn now_or_soon<T>(
+    now: UnixTime,
+    verify: impl Fn(UnixTime) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let latest = now.as_secs().saturating_add(ACCEPTED_EARLY.as_secs());
+    match verify(now) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
+            not_before, ..
+        })) if not_before.as_secs() <= latest => verify(not_before),
+        verdict => verdict,
     }
 }
 
@@ -159,13 +185,15 @@ impl ServerCertVerifier for PeerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let view = self.view.get();
-        let verified = WebPkiServerVerifier::builder_with_provider(
+        let verifier = WebPkiServerVerifier::builder_with_provider(
             roots(&view.trusted)?,
             Arc::clone(&self.issued),
         )
         .build()
-        .map_err(other)?
-        .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
+        .map_err(other)?;
+        let verified = now_or_soon(now, |at| {
+            verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
+        })?;
         let identity = check_standing(end_entity, |identity| judge(&view, identity).map(drop))?;
         if is_node_dns(server_name, identity.cluster, identity.node) {
             Ok(verified)
