@@ -17,7 +17,7 @@ async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
     let mut stream = TokioRuntime::connect(address).await.unwrap();
     let length = body.len();
     let request = format!(
-        "{request} HTTP/1.1\r\nHost: node\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();

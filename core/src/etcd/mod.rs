@@ -7,6 +7,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `backend.rs` | [`Backend`]: what the services need of a node |
+//! | `endpoint.rs` | [`Endpoint`]: the paths that clients may use; checks that keep web pages out |
 //! | `guard.rs` | who may make a call, and what each client may do with the node |
 //! | `require_leader.rs` | calls that end when the node has no leader |
 //! | `kv.rs` | range, put, delete, transactions, compaction |
@@ -33,6 +34,7 @@ mod cluster;
 mod convert;
 mod downgrade;
 mod election;
+mod endpoint;
 mod gateway;
 mod guard;
 mod health;
@@ -57,11 +59,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Version;
 use tokio::sync::Semaphore;
 
 pub use backend::{Backend, BarrierError, History, Identity, NodeStatus, ProposeError};
 use convert::{rejected, uncoded};
+pub use endpoint::{AllowedHosts, Endpoint, not_found};
 use gateway::Gateway;
 use guard::{Claim, Right, admit};
 pub use kv::MAX_REQUEST_BYTES;
@@ -88,9 +90,6 @@ pub const ETCD_CLUSTER_VERSION: &str = "3.6.0";
 /// The version of etcd's storage format that goes with it. The actual format is our own, but
 /// snapshots for clients have etcd's.
 pub const ETCD_STORAGE_VERSION: &str = STORAGE_VERSION;
-
-/// The page for Prometheus. Each node has its own.
-pub const METRICS_PATH: &str = "/metrics";
 
 /// Memory limits for clients' messages.
 const BOUNDS: Bounds = Bounds {
@@ -350,20 +349,21 @@ impl<R: Runtime, B: Backend, P: ProvenUser> Handler<P> for ClientApi<R, B> {
         connection: Arc<Connection<P>>,
         request: Request,
     ) -> http::Response<Body> {
-        if gateway::serves(request.uri().path()) {
+        match Endpoint::of(&request) {
+            Some(Endpoint::Grpc) => self.counted(&connection, request).await,
             // In a box, so that the future of each gRPC call stays small.
-            return Box::pin(self.call_by_json(&connection, request)).await;
+            Some(Endpoint::Json) => Box::pin(self.call_by_json(&connection, request)).await,
+            Some(Endpoint::Page) => {
+                let (head, _body) = request.into_parts();
+                let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
+                pages::serve::<R, B>(&self.backend, &head.method, path, query).await
+            }
+            Some(Endpoint::Metrics) => {
+                let (head, _body) = request.into_parts();
+                let page = self.metrics.page(&*self.backend, &self.limits).await;
+                pages::metrics(&head.method, page)
+            }
+            None => not_found(&request),
         }
-        // gRPC calls are POST requests over HTTP/2. Everything else asks for a page.
-        if request.version() == Version::HTTP_2 && request.method() == http::Method::POST {
-            return self.counted(&connection, request).await;
-        }
-        let (head, _body) = request.into_parts();
-        let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
-        if path == METRICS_PATH {
-            let page = self.metrics.page(&*self.backend, &self.limits).await;
-            return pages::metrics(&head.method, page);
-        }
-        pages::serve::<R, B>(&self.backend, &head.method, path, query).await
     }
 }

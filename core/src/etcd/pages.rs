@@ -17,18 +17,23 @@ use crate::transport::Body;
 /// The longest time that a probe waits for a quorum.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Answers the request for a page, with 404 if there is none.
+/// Whether there is a page at this path.
+pub(super) fn serves(path: &str) -> bool {
+    ["/version", "/health", "/livez", "/readyz"].contains(&path) || named(path).is_some()
+}
+
+/// The response for a path without a page.
+pub(super) fn not_found() -> Response<Body> {
+    text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
+}
+
+/// Answers the request for a page that this file [`serves`].
 pub(super) async fn serve<R: Runtime, B: Backend>(
     backend: &B,
     method: &Method,
     path: &str,
     query: &str,
 ) -> Response<Body> {
-    let check = named(path);
-    let is_page = ["/version", "/health", "/livez", "/readyz"].contains(&path);
-    if !is_page && check.is_none() {
-        return text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned());
-    }
     if method != Method::GET {
         return not_allowed();
     }
@@ -37,7 +42,7 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
         "/health" => health::<R, B>(backend, query).await,
         "/livez" => report::<R, B>(backend, LIVE, query).await,
         "/readyz" => report::<R, B>(backend, READY, query).await,
-        _ => report::<R, B>(backend, check.as_slice(), query).await,
+        _ => report::<R, B>(backend, named(path).as_slice(), query).await,
     }
 }
 

@@ -8,6 +8,9 @@
 //! | a standby | everything but [`LEADER_CALLS`] |
 //! | a voter | everything |
 //!
+//! A connection on which a member forwards requests reaches only the etcd API, whatever the
+//! member's role is.
+//!
 //! A node that is behind may not know a leader yet, or may have it as a spare in its old member
 //! view. The leader's certificate then proves that it may lead (`tls/peer.rs`). It may make
 //! [`LEADER_CALLS`], which bring the missing entries.
@@ -21,7 +24,7 @@ use crate::ids::NodeId;
 use crate::membership::{MemberView, SharedView};
 use crate::proto::store::Role;
 use crate::tls::PeerIdentity;
-use crate::tls::handshake::Peer;
+use crate::tls::handshake::{Peer, Purpose};
 use crate::tls::peer::{Standing, judge, judge_api_client, may_lead};
 use crate::transport::{
     Body, Connection, Handler, MessageBudget, OWN_SERVICES, Request, Services, handle_forwarded,
@@ -141,10 +144,15 @@ impl<E: Handler<Peer>> Handler<Peer> for AccessControl<E> {
     ) -> http::Response<Body> {
         let node = match &connection.peer {
             Peer::Stranger { .. } => return self.strangers.call(connection, request, None).await,
-            Peer::Node { identity, .. } => {
+            Peer::Node {
+                identity, purpose, ..
+            } => {
+                let path = request.uri().path();
+                if *purpose == Purpose::Forwarding && path.starts_with(OWN_SERVICES) {
+                    return denied("a forwarded request reaches only the etcd API").into_http();
+                }
                 // Authorized at each call, because the member's role may have changed since the
                 // handshake.
-                let path = request.uri().path();
                 if let Err(status) = authorize(&self.view.get(), identity, path) {
                     return status.into_http();
                 }

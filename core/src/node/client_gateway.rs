@@ -1,5 +1,8 @@
 //! The client port. A node with data answers itself; a spare forwards every request, serializable
 //! reads included, because it has no data.
+//!
+//! A spare forwards under its own certificate. So it forwards only requests that have an
+//! [`Endpoint`], and over connections on which the receiver serves nothing else.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use super::etcd_backend::EtcdBackend;
 use super::forwarding_slots::{ForwardingSlots, Slot};
 use super::known_members::KnownMembers;
 use super::node_record::RecordFile;
-use crate::etcd::{ClientApi, METRICS_PATH};
+use crate::etcd::{AllowedHosts, ClientApi, Endpoint, not_found};
 use crate::etcd_error::EtcdError;
 use crate::raft::replica::Replica;
 use crate::runtime::Runtime;
@@ -49,6 +52,7 @@ pub(super) struct ClientGateway<R: Runtime> {
     pub(super) members: Arc<KnownMembers<R>>,
     pub(super) api: Arc<ClientApi<R, EtcdBackend<R>>>,
     pub(super) slots: ForwardingSlots,
+    pub(super) hosts: AllowedHosts,
 }
 
 impl<R: Runtime> ClientGateway<R> {
@@ -189,11 +193,17 @@ impl<R: Runtime, P: ProvenUser> Handler<P> for ClientGateway<R> {
         connection: Arc<Connection<P>>,
         mut request: Request,
     ) -> http::Response<Body> {
+        if let Some(refusal) = self.hosts.refuse_web_page(&request) {
+            return refusal;
+        }
+        let Some(endpoint) = Endpoint::of(&request) else {
+            return not_found(&request);
+        };
         // A new standby cannot answer calls until its databases are open. Its pages say so.
-        let is_page = request.method() == http::Method::GET;
+        let is_page = endpoint == Endpoint::Page;
         let is_served = self.record.holds_log() && (is_page || self.replica.committed().is_some());
         // Each node has metrics of its own.
-        if is_served || request.uri().path() == METRICS_PATH {
+        if is_served || endpoint == Endpoint::Metrics {
             return Arc::clone(&self.api).handle(connection, request).await;
         }
         name_user(request.headers_mut(), &connection.peer);

@@ -105,11 +105,12 @@ pub use etcd_backend::CLIENT_SCANS;
 pub use handle::NodeHandle;
 pub use join::{Wipe, join};
 
-use crate::etcd::{ClientApi, MAX_REQUESTS, MAX_STREAMS};
+use crate::etcd::{AllowedHosts, ClientApi, MAX_REQUESTS, MAX_STREAMS};
 use crate::ids::Identity;
 use crate::join::clock_skew::check_clock;
 use crate::join::driver::JoinError;
 use crate::join::service::JoinService;
+use crate::membership::address::addresses;
 use crate::membership::{AddressBook, SharedView};
 use crate::proto::join::join_server::JoinServer;
 use crate::proto::join::membership_server::MembershipServer;
@@ -454,6 +455,7 @@ impl<R: Runtime> Node<R> {
             members: Arc::clone(&context.members),
             api: Arc::clone(&self.api),
             slots: ForwardingSlots::new(),
+            hosts: allowed_hosts(&context.config),
         });
         let config = &context.config;
         let options = ServerOptions {
@@ -489,6 +491,18 @@ impl<R: Runtime> Node<R> {
                 R::spawn(serve::<R, _, _>(listener, tls, gateway, options, stopped))
             }
         });
+    }
+}
+
+/// The names under which clients may ask this node.
+fn allowed_hosts(config: &NodeConfig) -> AllowedHosts {
+    match config.client_access {
+        ClientAccess::SameUser | ClientAccess::Certificate => AllowedHosts::Any,
+        ClientAccess::Anyone => {
+            let advertised = addresses(&config.advertise_client);
+            let names = advertised.iter().map(|address| address.host().to_owned());
+            AllowedHosts::Only(names.collect())
+        }
     }
 }
 

@@ -235,17 +235,25 @@ impl<R: Runtime> Peers<R> {
     /// The channel for this node's own calls to `node`.
     #[must_use]
     pub fn channel(&self, node: NodeId) -> Channel<R> {
-        self.channel_for(node, Purpose::Own, Windows::RESPONSES)
+        self.channel_for(node, Purpose::Own)
     }
 
     /// A channel to `node` for requests of clients. Each `number` has a connection of its own.
     #[must_use]
     pub fn forwarding_channel(&self, node: NodeId, number: usize) -> Channel<R> {
-        self.channel_for(node, Purpose::Forwarding(number), Windows::FORWARDED)
+        self.channel_for(node, Purpose::Forwarding(number))
     }
 
-    fn channel_for(&self, node: NodeId, purpose: Purpose, windows: Windows) -> Channel<R> {
-        let open = || Channel::with_windows(self.tls.dial(node), self.options.clone(), windows);
+    fn channel_for(&self, node: NodeId, purpose: Purpose) -> Channel<R> {
+        let open = || {
+            let (dial, options) = (self.tls.dial(node), self.options.clone());
+            match purpose {
+                Purpose::Own => Channel::new(dial, options),
+                Purpose::Forwarding(_) => {
+                    Channel::with_windows(dial.forwarding(), options, Windows::FORWARDED)
+                }
+            }
+        };
         self.channels()
             .entry((node, purpose))
             .or_insert_with(open)

@@ -24,6 +24,9 @@ use crate::runtime::Runtime;
 /// ALPN protocol between members.
 pub const PEER_PROTOCOL: &[u8] = b"quorate-peer/1";
 
+/// ALPN protocol of a member that forwards the requests of its clients.
+pub const FORWARD_PROTOCOL: &[u8] = b"quorate-forward/1";
+
 /// ALPN protocol for strangers that hold a join line.
 pub const JOIN_PROTOCOL: &[u8] = b"quorate-join/1";
 
@@ -102,7 +105,11 @@ pub fn peer_server<R: Runtime>(
     view: SharedView,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier = Arc::new(PeerVerifier::new(view, crypto::<R>()));
-    server::<R>(credentials, Some(verifier), PEER_PROTOCOL)
+    server::<R>(
+        credentials,
+        Some(verifier),
+        &[PEER_PROTOCOL, FORWARD_PROTOCOL],
+    )
 }
 
 /// Dials members.
@@ -120,7 +127,7 @@ pub fn peer_client<R: Runtime>(
 pub fn stranger_server<R: Runtime>(
     credentials: &Credentials,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    server::<R>(credentials, None, JOIN_PROTOCOL)
+    server::<R>(credentials, None, &[JOIN_PROTOCOL])
 }
 
 /// Dials a member as a stranger. Trusts only CAs with these key hashes.
@@ -136,7 +143,7 @@ pub fn api_server<R: Runtime>(
     view: SharedView,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier = Arc::new(ApiClientVerifier::new(view, crypto::<R>()));
-    server::<R>(credentials, Some(verifier), HTTP2_PROTOCOL)
+    server::<R>(credentials, Some(verifier), &[HTTP2_PROTOCOL])
 }
 
 /// Dials the etcd API of a cluster whose CAs are `trusted`, with the key and certificates of a
@@ -161,7 +168,7 @@ pub fn api_client<R: Runtime>(
 fn server<R: Runtime>(
     credentials: &Credentials,
     clients: Option<Arc<dyn ClientCertVerifier>>,
-    protocol: &[u8],
+    protocols: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let builder: ConfigBuilder<ServerConfig, WantsVerifier> =
         ServerConfig::builder_with_details(crypto::<R>(), clock::<R>())
@@ -171,7 +178,7 @@ fn server<R: Runtime>(
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(credentials.shown());
-    config.alpn_protocols = vec![protocol.to_vec()];
+    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.max_early_data_size = 0;

@@ -15,7 +15,7 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, ConnectionCommon,
 use tokio::io::BufWriter;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, client, server};
 
-use super::config::{self, Credentials, JOIN_PROTOCOL, PEER_PROTOCOL};
+use super::config::{self, Credentials, FORWARD_PROTOCOL, JOIN_PROTOCOL, PEER_PROTOCOL};
 use super::key::{KeyHash, PrivateKey};
 use super::name::{PeerIdentity, cluster_dns, common_name, node_dns, server_name};
 use super::peer::{Standing, judge, judge_api_client};
@@ -51,12 +51,32 @@ pub enum Peer {
         identity: PeerIdentity,
         /// Its standing at the time of the handshake.
         standing: Standing,
+        /// Whose calls the connection carries.
+        purpose: Purpose,
     },
     /// A peer without a certificate, which may only ask to join.
     Stranger {
         /// The bytes that its proof has to sign.
         exporter: Exporter,
     },
+}
+
+/// Whose calls a connection between members carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The calls of the member itself.
+    Own,
+    /// The requests of its clients. They reach only the etcd API.
+    Forwarding,
+}
+
+impl Purpose {
+    const fn protocol(self) -> &'static [u8] {
+        match self {
+            Self::Own => PEER_PROTOCOL,
+            Self::Forwarding => FORWARD_PROTOCOL,
+        }
+    }
 }
 
 /// The TLS configuration of a node. Clones share it, so that all of them use a renewed certificate.
@@ -155,6 +175,7 @@ impl<R: Runtime> NodeTls<R> {
         NodeDial {
             tls: self.clone(),
             node,
+            purpose: Purpose::Own,
             next: Arc::default(),
         }
     }
@@ -188,7 +209,7 @@ impl<R: Runtime, S: Stream> Secure<S> for NodeTls<R> {
             .map(<[u8]>::to_vec);
         let configurations = self.configurations();
         match protocol.as_deref() {
-            Some(PEER_PROTOCOL) => {
+            Some(PEER_PROTOCOL | FORWARD_PROTOCOL) => {
                 let stream = handshake
                     .into_stream(Arc::clone(&configurations.peer_server))
                     .await
@@ -246,7 +267,15 @@ fn accepted_peer<S>(view: &SharedView, stream: &server::TlsStream<S>) -> io::Res
         .ok_or_else(|| io::Error::other("a member without a certificate"))?;
     let identity = PeerIdentity::from_certificate(certificate).map_err(io::Error::other)?;
     let standing = judge(&view.get(), &identity).map_err(io::Error::other)?;
-    Ok(Peer::Node { identity, standing })
+    let purpose = match stream.get_ref().1.alpn_protocol() {
+        Some(PEER_PROTOCOL) => Purpose::Own,
+        _ => Purpose::Forwarding,
+    };
+    Ok(Peer::Node {
+        identity,
+        standing,
+        purpose,
+    })
 }
 
 /// A member that forwards a request names the user, who has shown it a certificate. Its word is
@@ -322,16 +351,27 @@ impl<R: Runtime, S: Stream> Secure<S> for ApiTls<R> {
 pub struct NodeDial<R> {
     tls: NodeTls<R>,
     node: NodeId,
+    purpose: Purpose,
     /// Position of the address to begin with.
     next: Arc<AtomicUsize>,
 }
 
 impl<R: Runtime> NodeDial<R> {
+    /// The same dial, for connections that carry the requests of clients.
+    #[must_use]
+    pub fn forwarding(self) -> Self {
+        Self {
+            purpose: Purpose::Forwarding,
+            ..self
+        }
+    }
+
     async fn dial_at(&self, address: &str) -> io::Result<client::TlsStream<R::Stream>> {
         let stream = R::connect(address).await?;
         let configuration = Arc::clone(&self.tls.configurations().peer_client);
         let name = node_dns(self.tls.view.get().cluster, self.node);
         let connector = TlsConnector::from(configuration);
+        let connector = connector.with_alpn(vec![self.purpose.protocol().to_vec()]);
         let connected = connector.connect(server_name(&name), stream).await;
         connected.map_err(in_words)
     }

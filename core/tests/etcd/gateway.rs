@@ -192,23 +192,6 @@ async fn users_are_known_by_the_token_in_the_authorization_header() {
 }
 
 #[tokio::test]
-async fn web_pages_cannot_use_the_api_in_their_visitor_s_name() {
-    let served = Served::start().await;
-    let head = "POST /v3/kv/put HTTP/1.1\r\nOrigin: http://elsewhere.example";
-    let (status, content) = answer(&served, head, br#"{"key":"YQ=="}"#).await;
-    assert_eq!(status, 403, "{content}");
-    assert_eq!(
-        kv(&served)
-            .range(get("a"))
-            .await
-            .unwrap()
-            .into_inner()
-            .count,
-        0
-    );
-}
-
-#[tokio::test]
 async fn bodies_that_are_too_large_or_too_deep_are_refused_and_the_node_goes_on() {
     let served = Served::start().await;
     let value = "A".repeat(4_000_000);

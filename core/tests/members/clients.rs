@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate::ids::{ClusterId, Epoch};
 use quorate::join::bootstrap;
+use quorate::join::identity_files::IdentityFiles;
 use quorate::membership::SharedView;
 use quorate::proto::etcdserverpb::auth_client::AuthClient;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
@@ -21,6 +22,7 @@ use quorate::proto::store::Member;
 use quorate::runtime::Runtime as _;
 use quorate::runtime::tokio::{TokioRuntime, TokioStream};
 use quorate::tls::config::{Credentials, api_client, peer_client};
+use quorate::tls::handshake::NodeTls;
 use quorate::tls::name::server_name;
 use quorate::tls::pem::{certificates_from_pem, key_from_pem};
 use quorate::transport::{Channel, Dial};
@@ -189,6 +191,16 @@ pub(crate) fn certified_channel(world: &World, node: &str, client: &str) -> Chan
 
 pub(crate) fn put_with_certificate(world: &World, node: &str, client: &str) -> Result<(), String> {
     plain_put(certified_channel(world, node, client))
+}
+
+/// A channel on which the node `from` forwards requests to the node `to`.
+pub(crate) fn forwarding_channel(world: &World, from: &str, to: &str) -> Channel<TokioRuntime> {
+    let files = IdentityFiles::new(TokioRuntime::disk(), &world.path(from));
+    let kept = files.read().unwrap().unwrap();
+    let mut members = kept.view.members.iter();
+    let (&node, _) = members.find(|(_, member)| member.name == to).unwrap();
+    let tls = NodeTls::<TokioRuntime>::new(kept.credentials, SharedView::new(kept.view));
+    Channel::new(tls.unwrap().dial(node).forwarding(), options())
 }
 
 /// The error that a client gets if its certificate is refused.

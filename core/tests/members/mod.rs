@@ -7,6 +7,7 @@
 mod access;
 mod cables;
 mod clients;
+mod forwarding;
 mod log_lines;
 mod measure;
 mod memory;

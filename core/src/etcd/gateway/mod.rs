@@ -12,10 +12,6 @@
 //! | `json_body.rs` | the body of a request: JSON objects, each of which becomes a message |
 //! | `from_json.rs` | a JSON object as a message |
 //! | `to_json.rs` | a message as a JSON object |
-//!
-//! Requests with the header `Origin` are refused, which etcd allows. Browsers send it, for any page
-//! that their user visits. On a machine where the API needs no authentication, such a page could
-//! read and delete everything.
 
 mod from_json;
 mod json_body;
@@ -25,7 +21,7 @@ mod to_json;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, ORIGIN};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Method as Verb, Response, StatusCode, Uri, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -52,8 +48,13 @@ pub(super) struct Gateway {
     room: Arc<Semaphore>,
 }
 
-/// Whether a path belongs to the gateway.
+/// Whether the gateway has a method at this path.
 pub(super) fn serves(path: &str) -> bool {
+    routes::grpc_path(path).is_some()
+}
+
+/// Whether a path begins like those of the gateway.
+pub(super) fn is_below_prefix(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with("/v3beta/")
 }
 
@@ -67,16 +68,11 @@ impl Gateway {
     /// The gRPC request for a JSON request, and the method that it calls.
     ///
     /// # Errors
-    /// When there is no such path, or the caller may not use the gateway.
+    /// When there is no such path, or the request is no POST.
     pub(super) fn request<R: Runtime>(
         &self,
         request: Request,
     ) -> Result<(Request, &'static Method), Status> {
-        if request.headers().contains_key(ORIGIN) {
-            let why =
-                "requests of web pages are refused: a page could use the API in its visitor's name";
-            return Err(Status::permission_denied(why));
-        }
         let path = routes::grpc_path(request.uri().path());
         let method = path.and_then(|path| Some(&METHODS[Method::find(path)?]));
         let method = method.ok_or_else(|| Status::not_found("Not Found"))?;

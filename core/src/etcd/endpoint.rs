@@ -1,0 +1,129 @@
+//! The paths that clients may use, and the checks at the entry of the client port.
+//!
+//! The dispatch and the forwarding of a spare both read [`Endpoint`]. So a spare passes on nothing
+//! that a node with data would not serve to a client.
+//!
+//! A browser sends requests for any page that its user visits, also to loopback addresses, where
+//! the API may need no authentication. Three checks keep such a page out:
+//!
+//! * A request with the header `Origin` is refused. etcd allows it.
+//! * gRPC needs HTTP/2 and its own content type. A page can send neither without TLS.
+//! * Without TLS, an HTTP/1 request has to name this node in `Host`. A page whose DNS name was
+//!   pointed at this node (DNS rebinding) sends no `Origin` with a GET, but it sends that name.
+
+use std::net::IpAddr;
+
+use http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use http::uri::Authority;
+use http::{HeaderValue, Method as Verb, Response, Version};
+use tonic::Status;
+
+use super::{gateway, pages};
+use crate::proto::schema::Method;
+use crate::transport::{Body, Request, unknown};
+
+/// The part of the API that a request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Endpoint {
+    /// A gRPC method of etcd.
+    Grpc,
+    /// The same methods as JSON.
+    Json,
+    /// A page about the node's health or version.
+    Page,
+    /// The page for Prometheus.
+    Metrics,
+}
+
+impl Endpoint {
+    /// The endpoint of a request, or `None` if the API does not have it.
+    #[must_use]
+    pub fn of(request: &Request) -> Option<Self> {
+        match request.uri().path() {
+            path if is_grpc(request) && Method::find(path).is_some() => Some(Self::Grpc),
+            path if gateway::serves(path) => Some(Self::Json),
+            path if pages::serves(path) => Some(Self::Page),
+            "/metrics" => Some(Self::Metrics),
+            _ => None,
+        }
+    }
+}
+
+fn is_grpc(request: &Request) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    request.version() == Version::HTTP_2
+        && request.method() == Verb::POST
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// The response to a request that has no [`Endpoint`], in the protocol of the request.
+#[must_use]
+pub fn not_found(request: &Request) -> Response<Body> {
+    match request.uri().path() {
+        path if is_grpc(request) => unknown(path),
+        path if gateway::is_below_prefix(path) => gateway::refuse(&Status::not_found("Not Found")),
+        _ => pages::not_found(),
+    }
+}
+
+/// The values of `Host` that a listener accepts over HTTP/1.
+#[derive(Clone, Debug)]
+pub enum AllowedHosts {
+    /// All. TLS proves the node's name, or no browser can reach the listener.
+    Any,
+    /// These DNS names, `localhost`, and every IP address.
+    Only(Vec<String>),
+}
+
+impl AllowedHosts {
+    /// The response that refuses a request, if a web page may have sent the request.
+    #[must_use]
+    pub fn refuse_web_page(&self, request: &Request) -> Option<Response<Body>> {
+        let host = request.headers().get(HOST);
+        let why = if request.headers().contains_key(ORIGIN) {
+            "requests of web pages are refused: a page could use the API in its visitor's name"
+        } else if request.version() < Version::HTTP_2 && host.is_some_and(|host| !self.has(host)) {
+            "this node does not know the name in the header Host: use an IP address, or add the name to --advertise-client"
+        } else {
+            return None;
+        };
+        Some(gateway::refuse(&Status::permission_denied(why)))
+    }
+
+    fn has(&self, host: &HeaderValue) -> bool {
+        let Self::Only(names) = self else {
+            return true;
+        };
+        Authority::try_from(host.as_bytes()).is_ok_and(|authority| {
+            let host = authority.host().trim_matches(['[', ']']);
+            let mut names = names.iter().map(String::as_str).chain(["localhost"]);
+            host.parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_an_address_or_a_name_of_this_node() {
+        let hosts = AllowedHosts::Only(vec!["store.example".to_owned()]);
+        let table = [
+            ("127.0.0.1:2379", true),
+            ("[::1]:2379", true),
+            ("10.0.0.1", true),
+            ("LOCALHOST:2379", true),
+            ("store.example:2379", true),
+            ("page.example:2379", false),
+            ("localhost.page.example", false),
+            ("127.0.0.1.page.example", false),
+            ("", false),
+        ];
+        for (host, expected) in table {
+            let host = HeaderValue::from_static(host);
+            assert_eq!(hosts.has(&host), expected, "{host:?}");
+            assert!(AllowedHosts::Any.has(&host));
+        }
+    }
+}
