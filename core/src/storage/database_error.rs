@@ -115,7 +115,7 @@ impl DatabaseError {
     #[must_use]
     pub fn new(file: &str, source: rusqlite::Error) -> Self {
         let file = file.to_owned();
-        let code = source.sqlite_error().map(|error| error.extended_code);
+        let code = source.sqlite_error().map(|error| error.extended_code.get());
         match source.sqlite_error_code() {
             _ if code == Some(ffi::SQLITE_IOERR_DATA) => Self::Corrupt {
                 file,

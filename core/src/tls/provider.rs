@@ -44,7 +44,7 @@ impl<R: Runtime> TimeProvider for Clock<R> {
 /// The cryptography provider for rustls.
 #[must_use]
 pub fn crypto<R: Runtime>() -> Arc<CryptoProvider> {
-    let ring = ring::default_provider();
+    let ring = ring_provider();
     let mut cipher_suites = ring.cipher_suites;
     // AES-128 is as strong as the one curve, and the processor calculates its SHA-256. With
     // SHA-384, hashes took a fourteenth of the instructions when five nodes started.
@@ -58,6 +58,15 @@ pub fn crypto<R: Runtime>() -> Arc<CryptoProvider> {
     })
 }
 
+/// The algorithms of ring.
+#[expect(
+    deprecated,
+    reason = "rustls advises aws-lc-rs for post-quantum key exchange; Cargo.toml says why we use ring"
+)]
+fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// The clock for rustls.
 #[must_use]
 pub fn clock<R: Runtime>() -> Arc<dyn TimeProvider> {
@@ -67,7 +76,7 @@ pub fn clock<R: Runtime>() -> Arc<dyn TimeProvider> {
 /// Signature algorithms for handshakes and certificates.
 #[must_use]
 pub fn ed25519_only() -> WebPkiSupportedAlgorithms {
-    let all = ring::default_provider().signature_verification_algorithms;
+    let all = ring_provider().signature_verification_algorithms;
     let ed25519 = all
         .mapping
         .iter()
@@ -94,7 +103,7 @@ mod tests {
         };
         let offered = suites(&crypto::<TokioRuntime>());
         assert_eq!(offered[0], CipherSuite::TLS13_AES_128_GCM_SHA256);
-        let known = suites(&ring::default_provider());
+        let known = suites(&ring_provider());
         assert_eq!(offered.len(), known.len());
         assert!(known.iter().all(|suite| offered.contains(suite)));
     }
