@@ -4,6 +4,8 @@
 //! very same code runs in production and inside deterministic simulators.
 //!
 //! Each room imports only from the rooms above it in this table; `core/tests/tidy.rs` checks that.
+//! The rooms down to `etcd_file` are in three crates of their own: `core/base`, `core/runtime` and
+//! `core/store`.
 //!
 //! | module | what it holds |
 //! |---|---|
@@ -11,6 +13,7 @@
 //! | [`ids`] | identifiers and counters as types |
 //! | [`etcd_error`] | etcd's codes and texts for errors |
 //! | [`metrics`] | counters, and the text in which Prometheus reads them |
+//! | [`event`] | what a node reports to a simulator |
 //! | [`runtime`] | what a node needs of the world: time, randomness, tasks, network, disk |
 //! | [`storage`] | SQLite databases and the data directory |
 //! | [`bbolt`] | the file format of etcd's database |
@@ -24,19 +27,14 @@
 //! | [`raft`] | openraft over SQLite |
 //! | [`node`] | all of it together |
 
-pub mod bbolt;
 pub mod etcd;
-pub mod etcd_error;
-pub mod etcd_file;
-pub mod ids;
 pub mod join;
 pub mod membership;
-pub mod metrics;
 pub mod node;
-pub mod proto;
 pub mod raft;
-pub mod runtime;
-pub mod state;
-pub mod storage;
 pub mod tls;
 pub mod transport;
+
+pub use quorate_base::{etcd_error, event, ids, metrics, proto};
+pub use quorate_runtime as runtime;
+pub use quorate_store::{bbolt, etcd_file, state, storage};

@@ -1,8 +1,8 @@
-//! The shipped binary must not contain the points at which simulations cause trouble.
+//! The shipped binary must not contain fault points.
 //!
 //! These points are compiled only in a build that includes the simulators, which turn the feature
 //! on. This needs two proofs. Where core is built alone, the compiler shows that the points are
-//! nothing without the feature (`src/runtime/buggify.rs`). In every build, these tests show that no
+//! nothing without the feature (`runtime/src/buggify.rs`). In every build, these tests show that no
 //! code gets around that: each name stands inside the macros, and only the simulators turn the
 //! feature on. If core is built alone, the binary itself is searched as well.
 
@@ -24,15 +24,13 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The text of every source file of core, except the one with the macros.
+/// The text of every source file of core.
 fn sources(directory: &Path, found: &mut String) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             sources(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs")
-            && !path.ends_with("runtime/buggify.rs")
-        {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push_str(&fs::read_to_string(&path).unwrap());
         }
     }
@@ -45,7 +43,7 @@ fn names(text: &str) -> (usize, usize) {
     let before = &pieces[..pieces.len() - 1];
     let in_macro = before.iter().filter(|piece| {
         let piece = piece.trim_end();
-        piece.ends_with("stumble!(R,") || piece.ends_with("fails!(R,")
+        piece.ends_with("fault_point!(") || piece.ends_with("fails!(")
     });
     (before.len(), in_macro.count())
 }
@@ -57,7 +55,7 @@ fn points_stand_in_the_macros_and_only_the_simulators_turn_them_on() {
     let (all, in_macros) = names(&text);
     assert!(all >= 10, "they are in the sources: {all}");
     assert_eq!(all, in_macros, "a point that no macro takes away");
-    let by_hand = [r#"R::stumble("#, "_\"", &mark(), r#"by.hand")"#].concat();
+    let by_hand = [r#"buggify::pass("#, "_\"", &mark(), r#"by.hand")"#].concat();
     assert_eq!(names(&by_hand.replace('_', "")), (1, 0));
 
     let mut asking = Vec::new();
@@ -76,15 +74,15 @@ fn points_stand_in_the_macros_and_only_the_simulators_turn_them_on() {
     }
     asking.sort();
     let expected = [
-        "core: buggify = []",
+        "core: buggify = [\"quorate-runtime/buggify\"]",
         "core: default = []",
-        "sim: quorate = { workspace = true, features = [\"contract\", \"buggify\"] }",
+        "sim: quorate = { workspace = true, features = [\"buggify\"] }",
     ];
     assert_eq!(asking, expected);
 }
 
 #[test]
-fn binary_has_no_points_of_trouble_without_the_feature() {
+fn binary_has_no_fault_points_without_the_feature() {
     let binary = fs::read(env!("CARGO_BIN_EXE_quorate")).unwrap();
     let mark = mark();
     let found = binary
@@ -92,6 +90,6 @@ fn binary_has_no_points_of_trouble_without_the_feature() {
         .any(|bytes| bytes == mark.as_bytes());
     assert!(
         !found || cfg!(feature = "buggify"),
-        "a point of trouble is in the binary"
+        "a fault point is in the binary"
     );
 }

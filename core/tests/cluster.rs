@@ -28,16 +28,13 @@ use quorate::raft::proposer::ProposeError;
 use quorate::raft::replica::Replica;
 use quorate::raft::stores::Stores;
 use quorate::raft::types::Proposal;
-use quorate::runtime::tokio::TokioRuntime;
-use quorate::runtime::{Runtime as _, timeout};
+use quorate::runtime;
 use quorate::state::{FEATURE_LEVEL, Response, command};
 use quorate::storage::data_dir::Beginning;
 use quorate::storage::free_pages::Shrink;
 use quorate::transport::Channel;
 
 use crate::nodes::{config, until};
-
-type RealNode = Node<TokioRuntime>;
 
 fn put(key: &str, value: &str) -> Body {
     Body::Put(PutRequest {
@@ -47,7 +44,7 @@ fn put(key: &str, value: &str) -> Body {
     })
 }
 
-async fn get(replica: &Arc<Replica<TokioRuntime>>, key: &str) -> Option<String> {
+async fn get(replica: &Arc<Replica>, key: &str) -> Option<String> {
     let request = RangeRequest {
         key: key.to_owned().into(),
         ..RangeRequest::default()
@@ -66,19 +63,14 @@ async fn get(replica: &Arc<Replica<TokioRuntime>>, key: &str) -> Option<String> 
         .map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
 }
 
-fn voters(node: &RealNode) -> usize {
+fn voters(node: &Node) -> usize {
     node.replica()
         .membership()
         .map_or(0, |membership| membership.membership().voter_ids().count())
 }
 
 /// A node that has joined through `member`.
-pub(crate) async fn joined(
-    member: &RealNode,
-    directory: &Path,
-    name: &str,
-    role: RoleWanted,
-) -> RealNode {
+pub(crate) async fn joined(member: &Node, directory: &Path, name: &str, role: RoleWanted) -> Node {
     let config = config(directory.join(name), name);
     let invitation = Invitation {
         ttl: Duration::from_secs(60),
@@ -87,19 +79,19 @@ pub(crate) async fn joined(
         name: String::new(),
     };
     let (line, _) = member.handle().invite(invitation).await.expect("invited");
-    let patience = Duration::from_secs(30);
-    join::<TokioRuntime>(&config, line, role, Wipe::Refuse, patience)
+    let timeout = Duration::from_secs(30);
+    join(&config, line, role, Wipe::Refuse, timeout)
         .await
         .expect("admitted");
-    RealNode::start(config, Beginning::Existing)
+    Node::start(config, Beginning::Existing)
         .await
         .expect("a joined node starts")
 }
 
-async fn three(directory: &Path) -> Vec<RealNode> {
+async fn three(directory: &Path) -> Vec<Node> {
     let first = config(directory.join("one"), "one");
     let mut nodes = vec![
-        RealNode::start(first, Beginning::Usual)
+        Node::start(first, Beginning::Usual)
             .await
             .expect("the first node starts"),
     ];
@@ -122,9 +114,7 @@ async fn three(directory: &Path) -> Vec<RealNode> {
 async fn one_node_keeps_what_it_acknowledged_over_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = RealNode::start(config.clone(), Beginning::Usual)
-        .await
-        .unwrap();
+    let node = Node::start(config.clone(), Beginning::Usual).await.unwrap();
     until("it leads", || node.replica().leader().is_some()).await;
     for number in 0..20 {
         let answer = node
@@ -135,7 +125,7 @@ async fn one_node_keeps_what_it_acknowledged_over_a_restart() {
         assert!(matches!(answer, Response::Put(_)), "{answer:?}");
     }
     node.stop().await;
-    let node = RealNode::start(config, Beginning::Existing).await.unwrap();
+    let node = Node::start(config, Beginning::Existing).await.unwrap();
     until("it leads again", || node.replica().leader().is_some()).await;
     node.replica().read_index().unwrap().pass().await.unwrap();
     assert_eq!(get(node.replica(), "key19").await.as_deref(), Some("value"));
@@ -147,13 +137,13 @@ async fn one_node_keeps_what_it_acknowledged_over_a_restart() {
 async fn no_read_is_served_before_it_is_known_what_was_committed() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = RealNode::start(config, Beginning::Usual).await.unwrap();
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     let replica = Arc::clone(node.replica());
     until("it leads", || replica.leader().is_some()).await;
     replica.command(put("key", "value")).await.unwrap();
     replica.stop().await;
     let watched = Arc::clone(&replica);
-    let watcher = TokioRuntime::spawn(async move {
+    let watcher = runtime::spawn(async move {
         while watched.committed().is_some() {
             tokio::task::yield_now().await;
         }
@@ -171,9 +161,7 @@ async fn no_read_is_served_before_it_is_known_what_was_committed() {
 async fn a_log_of_large_values_is_cut_by_its_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = RealNode::start(config.clone(), Beginning::Usual)
-        .await
-        .unwrap();
+    let node = Node::start(config.clone(), Beginning::Usual).await.unwrap();
     let replica = node.replica();
     until("it leads", || replica.leader().is_some()).await;
     let large = "x".repeat(1 << 20);
@@ -191,7 +179,7 @@ async fn a_log_of_large_values_is_cut_by_its_bytes() {
     let purged = replica.metrics().unwrap().purged.unwrap().index;
     assert!((10..60).contains(&purged), "the newest are kept: {purged}");
     node.stop().await;
-    let node = RealNode::start(config, Beginning::Existing).await.unwrap();
+    let node = Node::start(config, Beginning::Existing).await.unwrap();
     // The bytes that were there at the start are counted too.
     let bytes = node.replica().upkeep().log_bytes().unwrap();
     assert!((20 << 20..log_size::MOST_BYTES).contains(&bytes), "{bytes}");
@@ -244,8 +232,8 @@ async fn three_nodes_form_and_go_on_without_the_leader() {
 }
 
 /// The leading node and a follower.
-fn leader_and_follower(nodes: &[RealNode]) -> (&RealNode, &RealNode) {
-    let leads = |node: &&RealNode| node.replica().leads();
+fn leader_and_follower(nodes: &[Node]) -> (&Node, &Node) {
+    let leads = |node: &&Node| node.replica().leads();
     let leader = nodes.iter().find(leads);
     let follower = nodes.iter().find(|node| !leads(node));
     (leader.expect("one leads"), follower.expect("two do not"))
@@ -278,7 +266,7 @@ async fn an_answer_larger_than_any_request_comes_back_through_a_follower() {
 }
 
 /// A client of the etcd API without limits on the size of messages.
-fn client_of(node: &RealNode) -> KvClient<Channel<TokioRuntime>> {
+fn client_of(node: &Node) -> KvClient<Channel> {
     KvClient::new(crate::dialling::channel(node.client_address()))
         .max_encoding_message_size(usize::MAX)
         .max_decoding_message_size(usize::MAX)
@@ -310,7 +298,7 @@ async fn the_largest_request_passes_through_a_follower_and_outlasts_a_restart() 
     for at in 0..3 {
         let config = nodes[at].handle().config().clone();
         nodes.remove(at).stop().await;
-        let again = RealNode::start(config, Beginning::Existing).await;
+        let again = Node::start(config, Beginning::Existing).await;
         nodes.insert(at, again.expect("it goes on"));
         let get = RangeRequest {
             key: "largest".into(),
@@ -322,7 +310,7 @@ async fn the_largest_request_passes_through_a_follower_and_outlasts_a_restart() 
             if answer.is_ok() {
                 break;
             }
-            TokioRuntime::sleep(Duration::from_millis(100)).await;
+            runtime::sleep(Duration::from_millis(100)).await;
             answer = client.range(get.clone()).await;
         }
         let answer = answer.expect("it is answered").into_inner();
@@ -416,14 +404,14 @@ async fn leadership_is_handed_over_under_load_and_every_write_has_an_answer() {
             0 => leader.replica(),
             _ => follower.replica(),
         });
-        writers.push(TokioRuntime::spawn(async move {
+        writers.push(runtime::spawn(async move {
             for number in 0..60 {
                 let put = put(&format!("{writer}/{number}"), "value");
                 replica.command(put).await.unwrap();
             }
         }));
     }
-    TokioRuntime::sleep(Duration::from_millis(20)).await;
+    runtime::sleep(Duration::from_millis(20)).await;
     let heir = leader
         .replica()
         .leadership()
@@ -443,7 +431,7 @@ async fn leadership_is_handed_over_under_load_and_every_write_has_an_answer() {
 async fn writes_go_on_while_the_files_are_made_smaller() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = RealNode::start(config, Beginning::Usual).await.unwrap();
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     until("it leads", || node.replica().leader().is_some()).await;
     let replica = Arc::clone(node.replica());
     let value = "v".repeat(400_000);
@@ -468,7 +456,7 @@ async fn writes_go_on_while_the_files_are_made_smaller() {
     let (counted, writer) = (Arc::clone(&written), Arc::clone(&replica));
     let is_done = Arc::new(AtomicBool::new(false));
     let ended = Arc::clone(&is_done);
-    let writing = TokioRuntime::spawn(async move {
+    let writing = runtime::spawn(async move {
         while !ended.load(Ordering::SeqCst) {
             writer.command(put("key", "value")).await.unwrap();
             counted.fetch_add(1, Ordering::SeqCst);
@@ -492,7 +480,7 @@ async fn writes_go_on_while_the_files_are_made_smaller() {
 
 /// Writes an unknown command, as a leader with a newer version would. The leader's own `propose`
 /// refuses such a command.
-async fn write_unknown(leader: &RealNode) {
+async fn write_unknown(leader: &Node) {
     let mut command = command(put("key", "of a later version"));
     command.feature_level = FEATURE_LEVEL + 1;
     let raft = leader.replica().raft().expect("raft runs");
@@ -507,8 +495,8 @@ fn entry_in(end: &str) -> u64 {
     index.parse().expect(end)
 }
 
-async fn end_of(node: &mut RealNode) -> String {
-    let failed = timeout::<TokioRuntime, _>(Duration::from_secs(30), node.failed());
+async fn end_of(node: &mut Node) -> String {
+    let failed = runtime::timeout(Duration::from_secs(30), node.failed());
     failed.await.expect("it ends by itself").to_string()
 }
 
@@ -536,21 +524,19 @@ async fn a_node_ends_before_it_takes_an_entry_of_a_later_version() {
 async fn an_entry_of_a_later_version_in_its_own_log_ends_a_node_and_stops_its_start() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let mut node = RealNode::start(config.clone(), Beginning::Usual)
-        .await
-        .unwrap();
+    let mut node = Node::start(config.clone(), Beginning::Usual).await.unwrap();
     until("it leads", || node.replica().leader().is_some()).await;
     write_unknown(&node).await;
     let end = end_of(&mut node).await;
     assert!(end.contains("start the newer version"), "{end}");
     node.stop().await;
-    let refused = RealNode::start(config, Beginning::Existing).await.err();
+    let refused = Node::start(config, Beginning::Existing).await.err();
     let refused = refused.expect("an older version has no use for this log");
     assert_eq!(refused.to_string(), end);
 }
 
 /// The configuration of a node that has moved: another peer address, and the same data.
-fn at_another_address(node: &RealNode) -> NodeConfig {
+fn at_another_address(node: &Node) -> NodeConfig {
     let old = node.handle().config().clone();
     let new = config(old.data_dir.clone(), &old.name);
     assert_ne!(new.advertise_peer, old.advertise_peer);
@@ -562,11 +548,11 @@ fn at_another_address(node: &RealNode) -> NodeConfig {
 }
 
 /// Whether the member tables of all nodes have the present address of every node.
-fn have_all_addresses(nodes: &[RealNode]) -> bool {
-    let address = |node: &RealNode| node.handle().config().advertise_peer.clone();
+fn have_all_addresses(nodes: &[Node]) -> bool {
+    let address = |node: &Node| node.handle().config().advertise_peer.clone();
     nodes.iter().all(|node| {
         let view = node.handle().view().get();
-        let listed = |other: &RealNode| {
+        let listed = |other: &Node| {
             let row = view.members.get(&other.identity().node);
             row.is_some_and(|row| row.peer_addresses == address(other))
         };
@@ -597,7 +583,7 @@ async fn a_node_that_moved_finds_a_leader_that_it_has_never_heard_of() {
     .await;
     let chosen = leadership.transfer(Duration::from_secs(10)).await;
     assert_eq!(chosen, Some(next));
-    let found = RealNode::start(moved, Beginning::Existing).await.unwrap();
+    let found = Node::start(moved, Beginning::Existing).await.unwrap();
     nodes.push(found);
     until("every member table has the new address", || {
         have_all_addresses(&nodes)
@@ -623,7 +609,7 @@ async fn a_node_that_moved_while_all_were_off_is_found() {
     }
     let mut nodes = Vec::new();
     for config in configs {
-        nodes.push(RealNode::start(config, Beginning::Existing).await.unwrap());
+        nodes.push(Node::start(config, Beginning::Existing).await.unwrap());
     }
     until("every member table has the new address", || {
         have_all_addresses(&nodes)
@@ -646,7 +632,7 @@ async fn nodes_that_have_all_moved_find_one_another_when_one_is_told_where_they_
     moved[0].find_members = others.cloned().collect();
     let mut nodes = Vec::new();
     for config in moved {
-        nodes.push(RealNode::start(config, Beginning::Existing).await.unwrap());
+        nodes.push(Node::start(config, Beginning::Existing).await.unwrap());
     }
     until("every member table has the new addresses", || {
         have_all_addresses(&nodes)
@@ -660,7 +646,7 @@ async fn nodes_that_have_all_moved_find_one_another_when_one_is_told_where_they_
 }
 
 /// A message that `from` presents as an append of its own, in a term that is long over.
-fn deposed_append(from: &RealNode, to: &RealNode) -> peer::AppendRequest {
+fn deposed_append(from: &Node, to: &Node) -> peer::AppendRequest {
     let mut command = command(put("key", "of a later version"));
     command.feature_level = FEATURE_LEVEL + 1;
     peer::AppendRequest {
@@ -697,7 +683,7 @@ async fn an_unknown_command_of_a_deposed_leader_is_refused_for_its_old_vote() {
         matches!(answer.outcome, Some(Outcome::HigherVote(_))),
         "{answer:?}"
     );
-    assert!(follower.replica().trouble().take_unknown().is_none());
+    assert!(follower.replica().problem().take_unknown().is_none());
     for node in nodes {
         node.stop().await;
     }
@@ -715,7 +701,7 @@ async fn a_spare_cannot_keep_a_restarted_voter_out() {
         node.stop().await;
     }
     let start = async |at: usize| {
-        let started = RealNode::start(configs[at].clone(), Beginning::Existing).await;
+        let started = Node::start(configs[at].clone(), Beginning::Existing).await;
         started.expect("it goes on")
     };
     let voter = start(0).await;
@@ -744,7 +730,7 @@ async fn a_spare_cannot_keep_a_restarted_voter_out() {
 async fn raft_is_started_again_after_a_panic() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = RealNode::start(config, Beginning::Usual).await.unwrap();
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     until("it leads", || node.replica().leader().is_some()).await;
     let raft = node.replica().raft().expect("raft runs");
     let ended = raft
@@ -757,18 +743,18 @@ async fn raft_is_started_again_after_a_panic() {
             node.stop().await;
             return;
         }
-        TokioRuntime::sleep(Duration::from_millis(100)).await;
+        runtime::sleep(Duration::from_millis(100)).await;
     }
     panic!(
         "it takes no writes: {:?}",
-        node.replica().trouble().reason()
+        node.replica().problem().reason()
     );
 }
 
 /// A voter and a worker.
-async fn with_worker(directory: &Path) -> (RealNode, RealNode) {
+async fn with_worker(directory: &Path) -> (Node, Node) {
     let config = config(directory.join("one"), "one");
-    let voter = RealNode::start(config, Beginning::Usual).await.unwrap();
+    let voter = Node::start(config, Beginning::Usual).await.unwrap();
     until("it leads", || voter.handle().own_status().is_some()).await;
     let worker = joined(&voter, directory, "worker", RoleWanted::Spare).await;
     (voter, worker)
@@ -804,7 +790,7 @@ async fn a_worker_is_not_asked_whether_the_cluster_went_on_without_a_node() {
         // Both name a later epoch than this one.
         view.epoch = Epoch(0);
         view.members.retain(|id, _| *id == asked.identity().node);
-        let said = expulsion::<TokioRuntime>(&view, voter.identity().node).await;
+        let said = expulsion(&view, voter.identity().node).await;
         assert_eq!(said.is_some(), is_believed);
     }
 }

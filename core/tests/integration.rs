@@ -1,13 +1,13 @@
 //! All tests of core that can share a process, in one binary: linking the node takes longer than
 //! compiling most of them.
 //!
-//! * `state` the state machine, `etcd` its API over a node without Raft
+//! * `etcd` the API over a node without Raft
 //! * `membership` the planner, `join` how a machine becomes a member
 //! * `metrics` what a node tells Prometheus
 //! * `cluster`, `recovery`, `restore` and `operator` whole nodes in this process
 //! * `processes` and `members` the program itself, as processes
 //!
-//! `dialling`, `filming`, `nodes`, `ports`, `running` and `scripting` are what they share.
+//! `dialling`, `disk_images`, `nodes`, `ports`, `running` and `scripting` are what they share.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -16,8 +16,8 @@
 
 mod cluster;
 mod dialling;
+mod disk_images;
 mod etcd;
-mod filming;
 mod join;
 mod members;
 mod membership;
@@ -30,4 +30,3 @@ mod recovery;
 mod restore;
 mod running;
 mod scripting;
-mod state;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::node::Node;
 use quorate::proto::join::RoleWanted;
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::runtime;
 use quorate::storage::data_dir::Beginning;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -14,7 +13,7 @@ use crate::nodes::{config, until};
 
 /// Sends an HTTP request and returns the head and the content of the answer.
 async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
-    let mut stream = TokioRuntime::connect(address).await.unwrap();
+    let mut stream = runtime::connect(address).await.unwrap();
     let length = body.len();
     let request = format!(
         "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -31,9 +30,7 @@ async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
 async fn page() -> String {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = Node::<TokioRuntime>::start(config, Beginning::Usual)
-        .await
-        .unwrap();
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     let handle = node.handle();
     until("it knows its cluster", || handle.own_status().is_some()).await;
     let address = node.client_address();
@@ -131,9 +128,7 @@ async fn metrics_have_the_values_of_a_node_that_is_alone() {
 async fn spare_has_metrics_of_its_own() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let first = Node::<TokioRuntime>::start(config, Beginning::Usual)
-        .await
-        .unwrap();
+    let first = Node::start(config, Beginning::Usual).await.unwrap();
     until("it leads", || first.replica().leader().is_some()).await;
     let spare = joined(&first, directory.path(), "two", RoleWanted::Spare).await;
     let expected = [
@@ -149,7 +144,7 @@ async fn spare_has_metrics_of_its_own() {
             break;
         }
         // It may not have been shown its own row yet.
-        TokioRuntime::sleep(std::time::Duration::from_millis(100)).await;
+        runtime::sleep(std::time::Duration::from_millis(100)).await;
     }
     for line in expected {
         assert!(page.contains(line), "{line} is not in\n{page}");
@@ -162,9 +157,7 @@ async fn spare_has_metrics_of_its_own() {
 async fn reads_between_writes_cost_no_commit() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
-    let node = Node::<TokioRuntime>::start(config, Beginning::Usual)
-        .await
-        .unwrap();
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     let address = node.client_address();
     let (one, all) = (r#"{"key":"YQ=="}"#, r#"{"key":"YQ==","range_end":"AA=="}"#);
     for version in 1..=100 {

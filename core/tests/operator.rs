@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::etcd_error::EtcdError;
 use quorate::node::config::NodeConfig;
-use quorate::node::prebuilt::{self, RealNode};
+use quorate::node::{self, Node};
 use quorate::node::{Invitation, Wipe};
 use quorate::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate::proto::etcdserverpb::cluster_client::ClusterClient;
@@ -20,8 +20,8 @@ use quorate::storage::data_dir::Beginning;
 use crate::dialling::channel;
 use crate::nodes::{config, until};
 
-async fn started(config: NodeConfig) -> RealNode {
-    let node = prebuilt::start(config, Beginning::Usual).await.unwrap();
+async fn started(config: NodeConfig) -> Node {
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
     until("it leads", || node.handle().own_status().is_some()).await;
     node
 }
@@ -80,11 +80,11 @@ async fn a_database_above_its_quota_takes_writes_again_after_a_compaction() {
         kv.put(put(number)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 }
 
 /// Joins a node that never starts, as a spare.
-async fn join(member: &RealNode, directory: &Path) -> u64 {
+async fn join(member: &Node, directory: &Path) -> u64 {
     let invitation = Invitation {
         ttl: Duration::from_secs(600),
         uses: 1,
@@ -93,8 +93,8 @@ async fn join(member: &RealNode, directory: &Path) -> u64 {
     };
     let (line, _) = member.handle().invite(invitation).await.unwrap();
     let config = config(directory.to_owned(), "b");
-    let patience = Duration::from_secs(30);
-    let joined = prebuilt::join(&config, line, RoleWanted::Spare, Wipe::Refuse, patience).await;
+    let timeout = Duration::from_secs(30);
+    let joined = node::join(&config, line, RoleWanted::Spare, Wipe::Refuse, timeout).await;
     joined.unwrap().node.0
 }
 
@@ -115,5 +115,5 @@ async fn etcd_s_call_removes_a_member_but_not_the_last() {
     assert_eq!(again.message(), EtcdError::MemberNotFound.text());
     let last = remove(own).await.unwrap_err();
     assert_eq!(last.message(), EtcdError::MemberNotEnoughStarted.text());
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 }

@@ -434,7 +434,7 @@ fn a_join_that_reaches_no_member_makes_nothing() {
         cluster: ClusterId(7),
         pins: vec![KeyHash([7; 32])],
     };
-    let refusal = place.refusal(&["join", &line.encode(), "--patience", "1s"]);
+    let refusal = place.refusal(&["join", &line.encode(), "--timeout", "1s"]);
     assert_ne!(refusal.code, Some(0), "{refusal:?}");
     assert_ne!(refusal.code, Some(FAILED), "{refusal:?}");
     assert!(refusal.said.contains(&closed.to_string()), "{refusal:?}");

@@ -1,31 +1,29 @@
 //! If a recovery is interrupted anywhere, the directory starts as it was or as it was to become, or
 //! the node says what to do.
 //!
-//! `filming` copies the data directory before each change, so there is a copy for every moment at
+//! `disk_images` copies the data directory before each change, so there is a copy for every moment at
 //! which the machine could lose power.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::node::config::NodeConfig;
-use quorate::node::prebuilt::{self, RealNode};
-use quorate::node::recover::{Patient, RecoverError, Recovered};
+use quorate::node::recover::{RecoverError, Recovered, StoppedNode};
+use quorate::node::{self, Node};
 use quorate::node::{Invitation, NodeError, Wipe};
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::join::RoleWanted;
 use quorate::proto::store::command::Body;
 use quorate::raft::journal::{Journal, Piggyback, Step};
 use quorate::raft::types;
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 use quorate::runtime::WallTime;
-use quorate::runtime::std_disk::StdDisk;
-use quorate::runtime::tokio::TokioRuntime as Real;
 use quorate::state::{Reader, State};
 use quorate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use quorate::storage::sqlite::{Databases, OpenMode};
 use quorate::tls::validity::{AUTHORITY_LIFE, NODE_LIFE};
 
-use crate::filming::{self, Film, Filmed, World, copy};
+use crate::disk_images::{self, DiskImages, copy};
 use crate::nodes::{self, until};
 
 fn config(directory: &Path) -> NodeConfig {
@@ -33,7 +31,7 @@ fn config(directory: &Path) -> NodeConfig {
     nodes::config(directory.to_owned(), name)
 }
 
-async fn leads(node: &RealNode) {
+async fn leads(node: &Node) {
     until("it leads", || {
         node.handle()
             .own_status()
@@ -42,7 +40,7 @@ async fn leads(node: &RealNode) {
     .await;
 }
 
-async fn value(node: &RealNode) -> (i64, Option<Vec<u8>>) {
+async fn value(node: &Node) -> (i64, Option<Vec<u8>>) {
     let request = RangeRequest {
         key: "key".into(),
         ..RangeRequest::default()
@@ -56,7 +54,7 @@ async fn value(node: &RealNode) -> (i64, Option<Vec<u8>>) {
 /// The only voter of a cluster, with some data, after two other members are gone.
 async fn survivor(parent: &Path) -> PathBuf {
     let directory = parent.join("survivor");
-    let node = prebuilt::start(config(&directory), Beginning::Usual)
+    let node = Node::start(config(&directory), Beginning::Usual)
         .await
         .unwrap();
     leads(&node).await;
@@ -75,19 +73,19 @@ async fn survivor(parent: &Path) -> PathBuf {
         };
         let (line, _) = node.handle().invite(invitation).await.unwrap();
         let config = config(&parent.join(name));
-        let patience = Duration::from_secs(30);
-        prebuilt::join(&config, line, RoleWanted::Spare, Wipe::Refuse, patience)
+        let timeout = Duration::from_secs(30);
+        node::join(&config, line, RoleWanted::Spare, Wipe::Refuse, timeout)
             .await
             .unwrap();
     }
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
     directory
 }
 
 /// Starts a node on the directory and returns its epoch and revision; `None` if it refuses because
 /// of an interrupted recovery.
 async fn start(directory: &Path) -> Option<(u64, i64)> {
-    let node = match prebuilt::start(config(directory), Beginning::Existing).await {
+    let node = match Node::start(config(directory), Beginning::Existing).await {
         Ok(node) => node,
         Err(NodeError::Directory(DirectoryError::HalfRecovered { .. })) => return None,
         Err(error) => panic!("{}: {error}", directory.display()),
@@ -96,7 +94,7 @@ async fn start(directory: &Path) -> Option<(u64, i64)> {
     let epoch = node.identity().epoch.0;
     let (revision, value) = value(&node).await;
     assert_eq!(value.as_deref(), Some(&b"value"[..]));
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
     Some((epoch, revision))
 }
 
@@ -106,20 +104,19 @@ async fn every_cut_is_told_or_harmless(signer: bool) {
     if !signer {
         std::fs::remove_file(directory.join("ca.key")).unwrap();
     }
-    let shots = parent.path().join("shots");
-    let place = Directory::new(Filmed, directory.clone());
-    let mut patient = Patient::<World>::examine(place, None).unwrap();
-    let film = Film::begin(&directory, &shots);
-    let recovered = patient.recover().unwrap();
-    let count = film.end();
-    drop(patient);
+    let images = parent.path().join("images");
+    let mut stopped = disk_images::with_disk(|| examine(&directory)).unwrap();
+    let recording = DiskImages::begin(&directory, &images);
+    let recovered = stopped.recover().unwrap();
+    let count = recording.end();
+    drop(stopped);
     assert_eq!(recovered.new_authority, !signer);
     // The log is written before the state. This copy has the log of after the recovery and the
     // state of before.
-    let between = shots.join(count.to_string());
-    copy(&shots.join("1"), &between);
+    let between = images.join(count.to_string());
+    copy(&images.join("1"), &between);
     for name in ["state.db", "state.db-wal"] {
-        let before = shots.join("0").join(name);
+        let before = images.join("0").join(name);
         let _ = std::fs::remove_file(between.join(name));
         if before.exists() {
             std::fs::copy(before, between.join(name)).unwrap();
@@ -127,17 +124,17 @@ async fn every_cut_is_told_or_harmless(signer: bool) {
     }
     let mut refused = 0;
     for cut in 0..=count {
-        let directory = shots.join(cut.to_string());
+        let directory = images.join(cut.to_string());
         match start(&directory).await {
             // Nothing has changed yet.
             Some((1, _)) => assert_eq!(cut, 0, "cut {cut} is of the old cluster"),
             Some(other) => panic!("cut {cut} starts in {other:?}"),
             None => {
                 refused += 1;
-                let place = Directory::new(StdDisk, directory.clone());
-                let mut patient = Patient::<Real>::examine(place, None).unwrap();
-                let recovered = patient.recover().unwrap();
-                drop(patient);
+                let place = Directory::new(runtime::disk(), directory.clone());
+                let mut stopped = StoppedNode::examine(place, None).unwrap();
+                let recovered = stopped.recover().unwrap();
+                drop(stopped);
                 let (epoch, revision) = start(&directory).await.unwrap();
                 assert_eq!(epoch, recovered.epoch.0);
                 assert!(epoch > 1 && revision > 1_000_000_000);
@@ -159,8 +156,8 @@ async fn a_recovery_that_is_cut_off_anywhere_is_begun_anew() {
     every_cut_is_told_or_harmless(false).await;
 }
 
-fn examine(directory: &Path) -> Result<Patient<Real>, RecoverError> {
-    Patient::examine(Directory::new(StdDisk, directory.to_owned()), None)
+fn examine(directory: &Path) -> Result<StoppedNode, RecoverError> {
+    StoppedNode::examine(Directory::new(runtime::disk(), directory.to_owned()), None)
 }
 
 fn recover(directory: &Path) -> Recovered {
@@ -215,7 +212,7 @@ async fn a_damaged_log_is_replaced_by_a_recovery() {
             let connection = rusqlite::Connection::open(&log).unwrap();
             assert_eq!(connection.execute(damage, []).unwrap(), 1);
         }
-        let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+        let refused = Node::start(config(&directory), Beginning::Existing).await;
         assert!(refused.is_err(), "{case}");
         let found = examine(&directory).unwrap();
         assert!(!found.survivor().can_return);
@@ -239,7 +236,7 @@ async fn a_damaged_page_of_the_only_copy_loses_nothing_in_a_recovery() {
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[(page - 1) * 4096 + 1000] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+    let refused = Node::start(config(&directory), Beginning::Existing).await;
     let said = refused.err().unwrap().to_string();
     assert!(said.contains("a page fails its checksum"), "{said}");
     assert!(said.contains("run `quorate recover` here"), "{said}");
@@ -301,20 +298,20 @@ async fn first_start_whose_end_was_lost_does_not_begin_anew() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
     std::fs::write(directory.join("identity.json"), UNFINISHED).unwrap();
-    let node = prebuilt::start(config(&directory), Beginning::Usual).await;
+    let node = Node::start(config(&directory), Beginning::Usual).await;
     let node = node.unwrap();
     leads(&node).await;
     assert_eq!(value(&node).await.1.as_deref(), Some(&b"value"[..]));
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 
     let empty = parent.path().join("empty");
     std::fs::create_dir(&empty).unwrap();
     std::fs::write(empty.join("identity.json"), UNFINISHED).unwrap();
-    let refused = prebuilt::start(config(&empty), Beginning::Existing).await;
+    let refused = Node::start(config(&empty), Beginning::Existing).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("was interrupted"), "{refused}");
-    let node = prebuilt::start(config(&empty), Beginning::Usual).await;
-    prebuilt::stop(node.unwrap()).await;
+    let node = Node::start(config(&empty), Beginning::Usual).await;
+    Node::stop(node.unwrap()).await;
 }
 
 /// All machines were restored from old images, and each of them refuses to start. The message leads
@@ -323,14 +320,14 @@ async fn first_start_whose_end_was_lost_does_not_begin_anew() {
 async fn outdated_data_without_newer_ones_are_recovered() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
-    let place = Directory::new(StdDisk, directory.clone());
+    let place = Directory::new(runtime::disk(), directory.clone());
     let record = place.inspect(Beginning::Existing).unwrap().unwrap();
     let outdated = NodeRecord {
         outdated: true,
         ..record
     };
     place.write_identity(&outdated).unwrap();
-    let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+    let refused = Node::start(config(&directory), Beginning::Existing).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("run `quorate recover`"), "{refused}");
     // Otherwise a voter that answers would make `recover` say "start it instead".
@@ -344,16 +341,17 @@ async fn outdated_data_without_newer_ones_are_recovered() {
 async fn no_recovery_begins_while_the_clock_is_absurd() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
-    let place = Directory::new(Filmed, directory.clone());
-    let mut patient = Patient::<World>::examine(place, None).unwrap();
-    for absurd in [WallTime::from_millis(0), Real::wall() + AUTHORITY_LIFE * 2] {
-        filming::CLOCK.set(Some(absurd));
-        let refused = patient.recover();
-        filming::CLOCK.set(None);
+    let place = Directory::new(runtime::disk(), directory.clone());
+    let mut stopped = StoppedNode::examine(place, None).unwrap();
+    for absurd in [
+        WallTime::from_millis(0),
+        runtime::wall() + AUTHORITY_LIFE * 2,
+    ] {
+        let refused = disk_images::at_time(absurd, || stopped.recover());
         let is_refused = matches!(refused, Err(RecoverError::Node(NodeError::Clock(_))));
         assert!(is_refused, "{refused:?}");
     }
-    patient.recover().unwrap();
+    stopped.recover().unwrap();
 }
 
 /// A spare has no databases that tell whose directory it is.
@@ -369,8 +367,8 @@ async fn a_spare_without_its_identity_file_goes_on_as_who_it_was() {
             None => std::fs::remove_file(&file).unwrap(),
             Some(content) => std::fs::write(&file, content).unwrap(),
         }
-        let node = prebuilt::start(config(&spare), Beginning::Existing).await;
-        prebuilt::stop(node.unwrap()).await;
+        let node = Node::start(config(&spare), Beginning::Existing).await;
+        Node::stop(node.unwrap()).await;
         let cut = |file: &[u8]| String::from_utf8_lossy(file).replace(char::is_whitespace, "");
         let (before, after) = (cut(&before), cut(&std::fs::read(&file).unwrap()));
         // The index from which it would stand for election is another.
@@ -402,11 +400,11 @@ async fn the_state_alone_is_enough_for_a_recovery() {
                 std::fs::remove_file(path).unwrap();
             }
         }
-        let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+        let refused = Node::start(config(&directory), Beginning::Existing).await;
         let refused = refused.err().unwrap().to_string();
         assert!(refused.contains("quorate recover"), "{refused}");
         drop(examine(&directory).unwrap());
-        let again = prebuilt::start(config(&directory), Beginning::Existing).await;
+        let again = Node::start(config(&directory), Beginning::Existing).await;
         assert_eq!(again.err().unwrap().to_string(), refused, "it was changed");
         let recovered = recover(&directory);
         assert!(!recovered.line.addresses.is_empty());
@@ -421,7 +419,7 @@ async fn a_survivor_without_its_key_goes_on_as_a_new_member() {
     let directory = survivor(parent.path()).await;
     let before = examine(&directory).unwrap().survivor().record.identity.node;
     std::fs::remove_file(directory.join("node.key")).unwrap();
-    let refused = prebuilt::start(config(&directory), Beginning::Existing).await;
+    let refused = Node::start(config(&directory), Beginning::Existing).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("node.key"), "{refused}");
     recover(&directory);
@@ -436,10 +434,10 @@ async fn a_survivor_with_an_expired_certificate_cannot_prove_who_it_is() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
     for (later, can_return) in [(NODE_LIFE / 2, true), (NODE_LIFE * 2, false)] {
-        filming::CLOCK.set(Some(Real::wall() + later));
-        let patient = Patient::<World>::examine(Directory::new(Filmed, directory.clone()), None);
-        filming::CLOCK.set(None);
-        assert_eq!(patient.unwrap().survivor().can_return, can_return);
+        let stopped = disk_images::at_time(runtime::wall() + later, || {
+            StoppedNode::examine(Directory::new(runtime::disk(), directory.clone()), None)
+        });
+        assert_eq!(stopped.unwrap().survivor().can_return, can_return);
     }
 }
 
@@ -475,15 +473,15 @@ async fn the_first_node_starts_without_its_view_before_the_state_names_the_clust
     let whole = survivor(parent.path()).await;
     let node = start_until_it_has(&with_empty_state(&whole, "behind"), 3).await;
     assert_eq!(value(&node).await.1.as_deref(), Some(&b"value"[..]));
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_first_node_whose_log_names_no_cluster_is_told_to_start_and_does() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("first");
-    let node = prebuilt::start(config(&directory), Beginning::Usual).await;
-    prebuilt::stop(node.unwrap()).await;
+    let node = Node::start(config(&directory), Beginning::Usual).await;
+    Node::stop(node.unwrap()).await;
     let directory = with_empty_state(&directory, "early");
     // Only Raft's own first entry was written.
     let log = rusqlite::Connection::open(directory.join("log.db")).unwrap();
@@ -495,14 +493,14 @@ async fn a_first_node_whose_log_names_no_cluster_is_told_to_start_and_does() {
         "{refused}"
     );
     assert!(refused.ends_with("--other first=0:0"), "{refused}");
-    prebuilt::stop(start_until_it_has(&directory, 1).await).await;
+    Node::stop(start_until_it_has(&directory, 1).await).await;
 }
 
 /// The other members are down, so the node has to find its own row in its log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_just_joined_starts_without_its_view() {
     let parent = tempfile::tempdir().unwrap();
-    let first = prebuilt::start(config(&parent.path().join("a")), Beginning::Usual).await;
+    let first = Node::start(config(&parent.path().join("a")), Beginning::Usual).await;
     let first = first.unwrap();
     leads(&first).await;
     let invitation = Invitation {
@@ -513,21 +511,21 @@ async fn a_node_that_has_just_joined_starts_without_its_view() {
     };
     let (line, _) = first.handle().invite(invitation).await.unwrap();
     let joined = config(&parent.path().join("b"));
-    let patience = Duration::from_secs(30);
-    let joining = prebuilt::join(&joined, line, RoleWanted::Any, Wipe::Refuse, patience);
+    let timeout = Duration::from_secs(30);
+    let joining = node::join(&joined, line, RoleWanted::Any, Wipe::Refuse, timeout);
     joining.await.unwrap();
-    prebuilt::stop(start_until_it_has(&joined.data_dir, 2).await).await;
-    prebuilt::stop(first).await;
+    Node::stop(start_until_it_has(&joined.data_dir, 2).await).await;
+    Node::stop(first).await;
 
     let directory = with_empty_state(&joined.data_dir, "behind");
-    let node = prebuilt::start(config(&directory), Beginning::Existing).await;
-    prebuilt::stop(node.unwrap()).await;
+    let node = Node::start(config(&directory), Beginning::Existing).await;
+    Node::stop(node.unwrap()).await;
     assert!(directory.join("members.view").exists());
 }
 
 /// Starts a node, and waits until its state has so many members.
-async fn start_until_it_has(directory: &Path, members: usize) -> RealNode {
-    let node = prebuilt::start(config(directory), Beginning::Existing).await;
+async fn start_until_it_has(directory: &Path, members: usize) -> Node {
+    let node = Node::start(config(directory), Beginning::Existing).await;
     let node = node.unwrap();
     until("its state has the members", || {
         let reader = Reader::open(&Databases::new(directory, None));

@@ -7,20 +7,18 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate::etcd_file::{Export, Import, Sealing};
+use quorate::node::Node;
 use quorate::node::config::NodeConfig;
-use quorate::node::prebuilt::{self, RealNode};
 use quorate::node::restore::{RestoreError, Restored, restore};
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::mvccpb::KeyValue;
 use quorate::proto::store::command::Body;
 use quorate::proto::store::{LeaseGrant, LogId};
-use quorate::runtime::Runtime;
-use quorate::runtime::tokio::TokioRuntime as Real;
 use quorate::state::{self, Durability, State};
 use quorate::storage::data_dir::Beginning;
 use quorate::storage::sqlite::{Databases, OpenMode};
 
-use crate::filming::{Film, World};
+use crate::disk_images::DiskImages;
 use crate::nodes::{self, until};
 
 const BUMP: i64 = 1_000_000_000;
@@ -69,9 +67,9 @@ fn config(directory: &Path) -> NodeConfig {
     nodes::config(directory.to_owned(), "one")
 }
 
-fn restore_in<R: Runtime>(directory: &Path, file: &[u8]) -> Result<Restored, RestoreError> {
+fn restore_in(directory: &Path, file: &[u8]) -> Result<Restored, RestoreError> {
     let mut import = Import::open(Cursor::new(file), Sealing::Hashed).unwrap();
-    restore::<R>(&config(directory), &mut import)
+    restore(&config(directory), &mut import)
 }
 
 /// A file that the test can change while it is open.
@@ -90,7 +88,7 @@ impl Seek for Shared {
     }
 }
 
-async fn get(node: &RealNode, key: &'static str) -> Option<KeyValue> {
+async fn get(node: &Node, key: &'static str) -> Option<KeyValue> {
     let request = RangeRequest {
         key: key.into(),
         ..RangeRequest::default()
@@ -102,7 +100,7 @@ async fn get(node: &RealNode, key: &'static str) -> Option<KeyValue> {
 
 /// Starts a node on a directory and checks that it has everything.
 async fn check(directory: &Path) {
-    let started = prebuilt::start(config(directory), Beginning::Existing).await;
+    let started = Node::start(config(directory), Beginning::Existing).await;
     let node = started.unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     until("it leads", || {
         let status = node.handle().own_status();
@@ -123,23 +121,23 @@ async fn check(directory: &Path) {
         ..PutRequest::default()
     };
     node.replica().command(Body::Put(put)).await.unwrap();
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_has_the_keys_and_takes_writes() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data");
-    let restored = restore_in::<Real>(&directory, &file()).unwrap();
+    let restored = restore_in(&directory, &file()).unwrap();
     assert_eq!((restored.keys, restored.leases), (2, 1));
     check(&directory).await;
     // And again after an ordinary stop.
-    let node = prebuilt::start(config(&directory), Beginning::Existing).await;
+    let node = Node::start(config(&directory), Beginning::Existing).await;
     let node = node.unwrap();
     assert!(get(&node, "new").await.is_some());
-    prebuilt::stop(node).await;
+    Node::stop(node).await;
 
-    let refused = restore_in::<Real>(&directory, &file()).unwrap_err();
+    let refused = restore_in(&directory, &file()).unwrap_err();
     assert!(
         matches!(refused, RestoreError::Inhabited { .. }),
         "{refused}"
@@ -154,7 +152,7 @@ fn a_restore_that_fails_leaves_the_directory_as_it_was() {
     let mut import = Import::open(file.clone(), Sealing::Hashed).unwrap();
     // The file changes after it was checked.
     file.0.borrow_mut().get_mut().fill(0);
-    let refused = restore::<Real>(&config(&directory), &mut import).unwrap_err();
+    let refused = restore(&config(&directory), &mut import).unwrap_err();
     assert!(matches!(refused, RestoreError::File(_)), "{refused}");
     assert!(!directory.exists());
 }
@@ -162,26 +160,26 @@ fn a_restore_that_fails_leaves_the_directory_as_it_was() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_that_is_cut_off_anywhere_begins_anew_or_is_whole() {
     let parent = tempfile::tempdir().unwrap();
-    let (directory, shots) = (parent.path().join("data"), parent.path().join("shots"));
+    let (directory, images) = (parent.path().join("data"), parent.path().join("images"));
     std::fs::create_dir(&directory).unwrap();
-    let film = Film::begin(&directory, &shots);
-    restore_in::<World>(&directory, &file()).unwrap();
-    let count = film.end();
+    let recording = DiskImages::begin(&directory, &images);
+    restore_in(&directory, &file()).unwrap();
+    let count = recording.end();
     assert!(count > 4, "{count}");
     let mut refused = 0;
     for cut in 0..count {
-        let directory = shots.join(cut.to_string());
-        let started = prebuilt::start(config(&directory), Beginning::Existing).await;
+        let directory = images.join(cut.to_string());
+        let started = Node::start(config(&directory), Beginning::Existing).await;
         match started {
             Ok(node) => {
-                prebuilt::stop(node).await;
+                Node::stop(node).await;
                 check(&directory).await;
             }
             Err(error) => {
                 refused += 1;
-                let usual = prebuilt::start(config(&directory), Beginning::Usual).await;
+                let usual = Node::start(config(&directory), Beginning::Usual).await;
                 assert!(usual.is_err(), "cut {cut} starts empty after {error}");
-                restore_in::<Real>(&directory, &file()).unwrap();
+                restore_in(&directory, &file()).unwrap();
                 check(&directory).await;
             }
         }

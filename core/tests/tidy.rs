@@ -15,7 +15,12 @@ use std::path::{Path, PathBuf};
 
 /// Folders whose content is generated, or left behind by a run.
 const SKIPPED: [&str; 5] = ["target", "generated", ".git", "quorate-data", "corpus"];
-const PACKAGES: [&str; 5] = ["core", "sim", "jepsen-style", "scenarios", "reports"];
+const NODE_SOURCES: [&str; 4] = [
+    "core/src",
+    "core/base/src",
+    "core/runtime/src",
+    "core/store/src",
+];
 
 /// A file of the repository.
 struct Source {
@@ -31,6 +36,11 @@ impl Source {
 
     fn is_in(&self, folder: &str) -> bool {
         self.path.starts_with(&format!("{folder}/"))
+    }
+
+    /// Whether it belongs to the sources of the node, in any of its crates.
+    fn is_in_node(&self) -> bool {
+        NODE_SOURCES.iter().any(|folder| self.is_in(folder))
     }
 
     fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
@@ -197,7 +207,7 @@ fn core_knows_no_simulator() {
     let mut found = Vec::new();
     for source in sources()
         .iter()
-        .filter(|source| source.is_in("core/src") && source.is("rs"))
+        .filter(|source| source.is_in_node() && source.is("rs"))
     {
         found.extend(places(source, source.code(), &words));
     }
@@ -208,7 +218,7 @@ fn core_knows_no_simulator() {
 #[test]
 fn no_log_line_has_a_rust_structure() {
     let mut found = Vec::new();
-    let in_core = |source: &&Source| source.is_in("core/src") && source.is("rs");
+    let in_core = |source: &&Source| source.is_in_node() && source.is("rs");
     for source in sources().iter().filter(in_core) {
         let mut is_open = false;
         for (number, line) in source.code() {
@@ -256,13 +266,13 @@ fn core_meets_the_real_world_only_in_its_tokio_runtime_and_its_binary() {
         "net::TcpListener",
         "SystemTime",
     ];
-    let real = ["core/src/runtime/std_disk.rs", "core/src/runtime/tokio.rs"];
+    let real = ["core/runtime/src/std_disk.rs", "core/runtime/src/tokio.rs"];
     // hyper's timer speaks in this type; its values are made from the runtime's clock.
     let spoken = [("core/src/transport/hyper_rt.rs", "std::time::Instant")];
     let mut found = Vec::new();
     for source in sources()
         .iter()
-        .filter(|source| source.is_in("core/src") && source.is("rs"))
+        .filter(|source| source.is_in_node() && source.is("rs"))
     {
         if !source.is_in("core/src/bin") && !real.contains(&source.path.as_str()) {
             found.extend(places(source, source.product_code(), &words));
@@ -318,16 +328,16 @@ fn what_an_import_brings_in_is_seen_through_groups() {
 }
 
 #[test]
-fn the_state_machine_does_not_wait() {
+fn the_store_does_not_wait() {
     let words = ["async ", ".await"];
     let mut found = Vec::new();
     for source in sources()
         .iter()
-        .filter(|source| source.is_in("core/src/state") && source.is("rs"))
+        .filter(|source| source.is_in("core/store/src") && source.is("rs"))
     {
         found.extend(places(source, source.product_code(), &words));
     }
-    assert_none("The state machine is pure and synchronous.", &found);
+    assert_none("The store is synchronous.", &found);
 }
 
 #[test]
@@ -434,10 +444,7 @@ fn a_folder_opens_with_a_map_of_its_files() {
         let Some((folder, file)) = source.path.rsplit_once('/') else {
             continue;
         };
-        let in_a_package = !folder.ends_with("/tests")
-            && PACKAGES
-                .iter()
-                .any(|package| source.is_in(&format!("{package}/src")));
+        let in_a_package = !folder.ends_with("/tests") && source.path.contains("/src/");
         if !in_a_package || !["mod.rs", "lib.rs"].contains(&file) {
             continue;
         }
@@ -592,7 +599,7 @@ fn the_architecture_names_files_that_exist() {
 fn no_type_of_core_is_spread_over_more_than_four_files() {
     let mut files = BTreeMap::<String, BTreeSet<String>>::new();
     let sources = sources();
-    let ours = |source: &&Source| source.is_in("core/src") && !source.is_in("core/src/bin");
+    let ours = |source: &&Source| source.is_in_node() && !source.is_in("core/src/bin");
     for source in sources.iter().filter(ours).filter(|source| source.is("rs")) {
         for (_, line) in source
             .product_code()
@@ -635,12 +642,13 @@ fn inherent_type(line: &str) -> Option<String> {
     (!behind.contains(" for ")).then(|| name.to_owned())
 }
 
-/// The rooms of `core/src`, each of which imports only from those before it.
-const ROOMS: [&str; 16] = [
+/// The rooms of the node, each of which imports only from those before it.
+const ROOMS: [&str; 17] = [
     "proto",
     "ids",
     "etcd_error",
     "metrics",
+    "event",
     "runtime",
     "storage",
     "bbolt",
@@ -655,9 +663,13 @@ const ROOMS: [&str; 16] = [
     "node",
 ];
 
-/// Which room of `core/src` a file belongs to; none for `lib.rs` and the binary.
+/// Which room of the node a file belongs to; none for `lib.rs` and the binary.
 fn room(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix("core/src/")?;
+    if path.starts_with("core/runtime/src/") {
+        return Some("runtime");
+    }
+    let mut folders = NODE_SOURCES.iter();
+    let inside = folders.find_map(|folder| path.strip_prefix(folder)?.strip_prefix('/'))?;
     let first = inside.split('/').next()?.trim_end_matches(".rs");
     (!["lib", "bin"].contains(&first)).then_some(first)
 }

@@ -41,17 +41,17 @@ pub struct Settings {
     pub seed: u64,
     /// How long to wait for open operations after the generator is done. Operations that are open
     /// after that have an unknown outcome.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Settings {
-    /// A run of `clients` processes with the seed 1 and a patience of ten seconds.
+    /// A run of `clients` processes with the seed 1 and a timeout of ten seconds.
     #[must_use]
     pub const fn of(clients: u32) -> Self {
         Self {
             clients,
             seed: 1,
-            patience: Duration::from_secs(10),
+            timeout: Duration::from_secs(10),
         }
     }
 }
@@ -126,7 +126,7 @@ struct Run<'a, R> {
 
 /// Runs `generator` against the clients of `clients`, and passes every event to `journal` at once.
 /// The run ends when the generator is done and all operations have completed, or when
-/// [`Settings::patience`] is over.
+/// [`Settings::timeout`] is over.
 pub async fn run<R: Runtime>(
     runtime: &R,
     settings: &Settings,
@@ -198,7 +198,7 @@ impl<R: Runtime> Run<'_, R> {
 
     /// Waits for open operations.
     async fn wait_for_open(&mut self, generator: &mut dyn Generator) -> Result<(), PairError> {
-        let until = self.now() + self.settings.patience;
+        let until = self.now() + self.settings.timeout;
         while !self.open.is_empty() {
             match self.completion(Some(until)).await {
                 Some(completion) => self.end(completion, generator)?,

@@ -168,7 +168,7 @@ fn run(seed: u64, generator: &mut dyn Generator, lies: bool) -> (History, usize)
     let settings = Settings {
         clients: 5,
         seed,
-        patience: Duration::from_secs(1),
+        timeout: Duration::from_secs(1),
     };
     let mut journalled = 0;
     let mut journal = |_: &_| journalled += 1;
@@ -396,12 +396,12 @@ impl Client for Silent {
 }
 
 #[test]
-fn a_run_ends_after_its_patience_without_any_answer() {
+fn a_run_ends_after_its_timeout_without_any_answer() {
     let runtime = Virtual::default();
     let settings = Settings {
         clients: 3,
         seed: 1,
-        patience: Duration::from_secs(5),
+        timeout: Duration::from_secs(5),
     };
     let mut asks = generator::each([Ask::new("read"), Ask::new("read")]);
     let history = runtime

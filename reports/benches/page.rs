@@ -21,7 +21,7 @@ mod chromium;
 #[path = "../tests/pages/made.rs"]
 mod made;
 
-use chromium::{Browser, PATIENCE};
+use chromium::{Browser, TIMEOUT};
 use made::Story;
 use quorate_reports::page;
 
@@ -66,7 +66,7 @@ fn main() {
         std::fs::write(file.path(), &html).unwrap();
         let mut columns: [Vec<f64>; 4] = Default::default();
         for _ in 0..rounds {
-            let mut browser = Browser::start(&program, PATIENCE);
+            let mut browser = Browser::start(&program, TIMEOUT);
             browser.look(1400, 1000, "light");
             browser.open(file.path());
             browser.drawn();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::proto::etcdserverpb::CompactionRequest;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
-use quorate::runtime::{Runtime, timeout};
+use quorate::runtime;
 use quorate::transport::Channel;
 use quorate_jepsen_style::check::watch::{Change, Response};
 use quorate_sim::host::HostId;
@@ -22,7 +22,7 @@ const ROUNDS: usize = 8;
 /// How many revisions a compaction leaves.
 const KEPT: i64 = 3;
 /// How long a node may take to tell what has changed.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The changes so far.
 #[derive(Debug, Clone, Default)]
@@ -47,11 +47,11 @@ impl Archive {
     /// gone. For some rounds clients that lag behind lose the revisions that they need. For as many
     /// rounds history is kept from the revision on at which the wandering client resumes, so that
     /// its watch begins exactly there.
-    pub async fn compact<R: Runtime>(self, nodes: Vec<HostId>, followers: Vec<Follower>) {
+    pub async fn compact(self, nodes: Vec<HostId>, followers: Vec<Follower>) {
         for (round, node) in nodes.iter().cycle().enumerate() {
-            R::sleep(COMPACTED).await;
-            let channel = channel::<R>(*node);
-            if let Ok(Some(revision)) = timeout::<R, _>(PATIENCE, self.read(&channel)).await {
+            runtime::sleep(COMPACTED).await;
+            let channel = channel(*node);
+            if let Ok(Some(revision)) = runtime::timeout(TIMEOUT, self.read(&channel)).await {
                 let wandering = followers.iter().filter(|one| one.node().is_none());
                 let resumes = wandering.map(Follower::resumes_from).min();
                 let revision = match resumes.filter(|_| round / ROUNDS % 2 == 1) {
@@ -70,7 +70,7 @@ impl Archive {
 
     /// Adds everything that has changed until now, as one node tells it. Returns the present
     /// revision.
-    async fn read<R: Runtime>(&self, channel: &Channel<R>) -> Option<i64> {
+    async fn read(&self, channel: &Channel) -> Option<i64> {
         let present = list(channel).await.ok()?.revision;
         let last = self.last();
         let mut news: Vec<Change> = Vec::new();

@@ -18,7 +18,7 @@ use quorate::proto::etcdserverpb::{
     RangeResponse, RequestOp, ResponseHeader, TxnRequest,
 };
 use quorate::proto::mvccpb::KeyValue;
-use quorate::runtime::Runtime;
+use quorate::runtime;
 use quorate::transport::{Channel, was_not_sent};
 use quorate_jepsen_style::client::{Answer, Client, Pending};
 use quorate_jepsen_style::generator::Ask;
@@ -33,7 +33,7 @@ use crate::workload::PREFIX;
 
 /// How long a client waits for an answer. This is longer than several elections, and shorter than
 /// most faults.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time between two compactions.
 const COMPACTED: Duration = Duration::from_secs(2);
@@ -41,16 +41,16 @@ const COMPACTED: Duration = Duration::from_secs(2);
 const KEPT: i64 = 20;
 
 /// A client of one node.
-pub struct EtcdClient<R: Runtime> {
-    channel: Channel<R>,
-    kv: KvClient<Channel<R>>,
+pub struct EtcdClient {
+    channel: Channel,
+    kv: KvClient<Channel>,
     session: Session,
     nodes: Vec<HostId>,
     at: usize,
     calm: Calm,
 }
 
-impl<R: Runtime> EtcdClient<R> {
+impl EtcdClient {
     /// A client of the node at `place` in `nodes`. It connects when it is first used.
     ///
     /// While the cluster is disturbed, the client stays at its node, also on the wrong side of a
@@ -143,7 +143,7 @@ impl<R: Runtime> EtcdClient<R> {
     }
 }
 
-impl<R: Runtime> Client for EtcdClient<R> {
+impl Client for EtcdClient {
     fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Answer> {
         Box::pin(async move {
             let answer = match ask.function.as_str() {
@@ -240,13 +240,13 @@ fn key_value(kv: &KeyValue) -> Value {
     ])
 }
 
-fn channel<R: Runtime>(node: HostId) -> Channel<R> {
-    client_channel(node, PATIENCE)
+fn channel(node: HostId) -> Channel {
+    client_channel(node, TIMEOUT)
 }
 
 /// The ids of all voters as a node reports them, or nothing without an answer.
-pub async fn voters<R: Runtime>(node: HostId) -> Option<BTreeSet<u64>> {
-    let mut cluster = ClusterClient::new(channel::<R>(node));
+pub async fn voters(node: HostId) -> Option<BTreeSet<u64>> {
+    let mut cluster = ClusterClient::new(channel(node));
     let request = MemberListRequest { linearizable: true };
     let answer = cluster.member_list(request).await.ok()?.into_inner();
     let voting = answer.members.iter().filter(|member| !member.is_learner);
@@ -255,8 +255,8 @@ pub async fn voters<R: Runtime>(node: HostId) -> Option<BTreeSet<u64>> {
 
 /// Writes a key that no client writes. Returns its revision, or nothing when the write was not
 /// acknowledged.
-pub async fn last_write<R: Runtime>(node: HostId) -> Option<i64> {
-    let mut kv = KvClient::new(channel::<R>(node));
+pub async fn last_write(node: HostId) -> Option<i64> {
+    let mut kv = KvClient::new(channel(node));
     let key = Value::from(format!("{PREFIX}last"));
     let answer = kv.put(put(&key, &Value::Nil)).await.ok()?.into_inner();
     answer.header.map(|header| header.revision)
@@ -264,10 +264,10 @@ pub async fn last_write<R: Runtime>(node: HostId) -> Option<i64> {
 
 /// Compacts the history again and again through one node after the other, as an API server does.
 /// This makes work for nodes and changes no answer, because no client reads old revisions.
-pub async fn compact<R: Runtime>(nodes: Vec<HostId>) {
+pub async fn compact(nodes: Vec<HostId>) {
     for node in nodes.iter().cycle() {
-        R::sleep(COMPACTED).await;
-        let mut kv = KvClient::new(channel::<R>(*node));
+        runtime::sleep(COMPACTED).await;
+        let mut kv = KvClient::new(channel(*node));
         let Ok(answer) = kv.range(get(&"any".into(), &Value::Nil)).await else {
             continue;
         };

@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::runtime::{Instant, Runtime};
+use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::client::{Client, Pending};
 use quorate_jepsen_style::history::{History, Process, write};
@@ -24,7 +23,6 @@ use quorate_sim::faults::{Atlas, Schedule};
 use quorate_sim::host::HostId;
 use quorate_sim::liveness::is_legitimate;
 use quorate_sim::log::LogLine;
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{SimulatedTime, SimulatedWorld, World, simulate};
@@ -45,7 +43,7 @@ const CLIENTS: HostId = HostId::new(200);
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS: Duration = Duration::from_secs(60);
 /// How long clients wait for open requests at the end.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The count of nodes that vote at the end and did not at the beginning.
 pub const ROLE_CHANGED: &str = "role-changed";
@@ -204,15 +202,13 @@ fn live<E: Engine>(
         followers.extend(nodes.iter().copied().map(Follower::new));
         followers.push(Follower::wandering(nodes.clone()));
         for follower in followers.iter().cloned() {
-            let following = follower.follow::<SimulatedRuntime<E>>();
+            let following = follower.follow();
             let _ = cluster.world().spawn(CLIENTS, following);
         }
-        let compacting = archive
-            .clone()
-            .compact::<SimulatedRuntime<E>>(nodes.clone(), followers.clone());
+        let compacting = archive.clone().compact(nodes.clone(), followers.clone());
         let _ = cluster.world().spawn(CLIENTS, compacting);
     } else {
-        let compacting = compact::<SimulatedRuntime<E>>(machines.clone());
+        let compacting = compact(machines.clone());
         let _ = cluster.world().spawn(CLIENTS, compacting);
     }
     // Clients also ask the machines in reserve, which answer once they have joined.
@@ -233,11 +229,11 @@ fn live<E: Engine>(
     let unfinished = disturbed.unfinished;
     calm.begin();
     let calm_since = cluster.world().now() - asked;
-    let bound = scenario.calm_for + scenario.converges_within + PATIENCE * 2;
+    let bound = scenario.calm_for + scenario.converges_within + TIMEOUT * 2;
     let history = cluster.until(bound, || answer.take());
     let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
     // The overtime of the clients counts as time to converge.
-    let usual_end = asked + calm_since + scenario.calm_for + PATIENCE;
+    let usual_end = asked + calm_since + scenario.calm_for + TIMEOUT;
     let overtime = cluster.world().now().saturating_sub(usual_end);
     let left = scenario.converges_within.saturating_sub(overtime);
     let stuck = unfinished.or_else(|| cluster.converge(left).err());
@@ -330,15 +326,15 @@ fn last_write_is_seen<E: Engine>(
     let Some(node) = served().find_map(Follower::node) else {
         return watched;
     };
-    let write = last_write::<SimulatedRuntime<E>>(node);
-    if let Some(revision) = world.run(CLIENTS, PATIENCE, write).flatten() {
+    let write = last_write(node);
+    if let Some(revision) = world.run(CLIENTS, TIMEOUT, write).flatten() {
         let are_behind = |follower: &&Follower| follower.last() < revision;
         world.until(watching::SEEN_WITHIN, |_| {
             (!served().any(|follower| are_behind(&follower))).then_some(())
         });
         let silent = served().filter(are_behind);
         watched.silent = silent.filter_map(Follower::node).collect();
-        watched.truth = world.until(PATIENCE, |_| archive.upto(revision));
+        watched.truth = world.until(TIMEOUT, |_| archive.upto(revision));
     }
     watched.followed = followers.iter().map(Follower::so_far).collect();
     watched
@@ -346,8 +342,8 @@ fn last_write_is_seen<E: Engine>(
 
 /// The voters, as the first node reports them.
 fn voting<E: Engine>(world: &mut SimulatedWorld<E>) -> Option<BTreeSet<u64>> {
-    let asked = voters::<SimulatedRuntime<E>>(HostId::new(1));
-    world.run(CLIENTS, PATIENCE, asked).flatten()
+    let asked = voters(HostId::new(1));
+    world.run(CLIENTS, TIMEOUT, asked).flatten()
 }
 
 /// Runs all clients and answers their history. A client that was lost is replaced by a new one,
@@ -369,20 +365,16 @@ fn ask<E: Engine>(
     let settings = Settings {
         clients: scenario.workload.clients,
         seed: seed.labelled("workload").number(),
-        patience: PATIENCE,
+        timeout: TIMEOUT,
     };
     async move {
-        let runtime = Ticking::<SimulatedRuntime<E>>::new();
+        let runtime = Ticking::new();
         let mut clients = move |process: Process| -> Box<dyn Client> {
             let number = match process {
                 Process::Client(number) => number as usize,
                 Process::Nemesis => 0,
             };
-            Box::new(EtcdClient::<SimulatedRuntime<E>>::of(
-                nodes.clone(),
-                number,
-                calm.clone(),
-            ))
+            Box::new(EtcdClient::of(nodes.clone(), number, calm.clone()))
         };
         interpreter::run(
             &runtime,
@@ -409,31 +401,29 @@ fn note<E: Engine>(world: &SimulatedWorld<E>, history: &History) {
 }
 
 /// The runtime as the interpreter of workloads sees it, with the time since it began.
-struct Ticking<R> {
+struct Ticking {
     started: Instant,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<R: Runtime> Ticking<R> {
+impl Ticking {
     fn new() -> Self {
         Self {
-            started: R::now(),
-            runtime: PhantomData,
+            started: runtime::now(),
         }
     }
 }
 
-impl<R: Runtime> interpreter::Runtime for Ticking<R> {
+impl interpreter::Runtime for Ticking {
     fn now(&self) -> Duration {
-        R::now() - self.started
+        runtime::now() - self.started
     }
 
     fn sleep(&self, time: Duration) -> Pending<'static, ()> {
-        Box::pin(R::sleep(time))
+        runtime::sleep(time)
     }
 
     fn spawn(&self, task: Pending<'static, ()>) {
         // A dropped handle does not end the task.
-        drop(R::spawn(task));
+        drop(runtime::spawn(task));
     }
 }

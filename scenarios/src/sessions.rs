@@ -13,8 +13,7 @@ use quorate::proto::etcdserverpb::{
 };
 use quorate::proto::v3lockpb::lock_client::LockClient;
 use quorate::proto::v3lockpb::{LockRequest, UnlockRequest};
-use quorate::runtime::Runtime;
-use quorate::transport::{AnswerWithin, Channel};
+use quorate::transport::{Channel, ResponseTimeout};
 use quorate_jepsen_style::client::Answer;
 use quorate_jepsen_style::generator::Ask;
 use quorate_jepsen_style::history::Value;
@@ -30,7 +29,7 @@ const GUARDED: &str = "guarded";
 /// The time to live of the lease under a lock, in seconds.
 const LOCK_TTL: i64 = 3;
 /// How long a client waits for the lock. This is longer than its lease lives.
-const LOCK_PATIENCE: Duration = Duration::from_secs(8);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The lock's key of a client that holds it, or has held it.
 #[derive(Debug, Default)]
@@ -40,11 +39,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Performs a request on leases or on the lock. `None` if it is of another kind.
-    pub(crate) async fn invoke<R: Runtime>(
-        &mut self,
-        channel: Channel<R>,
-        ask: &Ask,
-    ) -> Option<Answer> {
+    pub(crate) async fn invoke(&mut self, channel: Channel, ask: &Ask) -> Option<Answer> {
         let lease = ask.key.as_integer().unwrap_or_default();
         let number = ask.input.as_integer().unwrap_or_default();
         let answer = match ask.function.as_str() {
@@ -61,7 +56,7 @@ impl Session {
     }
 
     /// Waits for the lock. Answers the revision at which its key was created.
-    async fn acquire<R: Runtime>(&mut self, channel: Channel<R>) -> Result<Answer, Status> {
+    async fn acquire(&mut self, channel: Channel) -> Result<Answer, Status> {
         let request = LeaseGrantRequest {
             id: 0,
             ttl: LOCK_TTL,
@@ -76,7 +71,9 @@ impl Session {
             name: LOCK.into(),
             lease,
         });
-        request.extensions_mut().insert(AnswerWithin(LOCK_PATIENCE));
+        request
+            .extensions_mut()
+            .insert(ResponseTimeout(LOCK_TIMEOUT));
         let acquired = match LockClient::new(channel.clone()).lock(request).await {
             Ok(acquired) => acquired.into_inner(),
             // The client has waited for longer than its lease lived.
@@ -97,11 +94,7 @@ impl Session {
     }
 
     /// Writes if this client still holds the lock.
-    async fn write<R: Runtime>(
-        &mut self,
-        channel: Channel<R>,
-        token: i64,
-    ) -> Result<Answer, Status> {
+    async fn write(&mut self, channel: Channel, token: i64) -> Result<Answer, Status> {
         let put = PutRequest {
             key: GUARDED.into(),
             value: token.to_string().into(),
@@ -127,7 +120,7 @@ impl Session {
         })
     }
 
-    async fn release<R: Runtime>(&mut self, channel: Channel<R>) -> Result<Answer, Status> {
+    async fn release(&mut self, channel: Channel) -> Result<Answer, Status> {
         let key = self.key.clone().into();
         LockClient::new(channel)
             .unlock(UnlockRequest { key })
@@ -141,7 +134,7 @@ fn key(lease: i64) -> String {
 }
 
 /// Grants a lease and gives it a key.
-async fn grant<R: Runtime>(channel: Channel<R>, id: i64, ttl: i64) -> Result<Answer, Status> {
+async fn grant(channel: Channel, id: i64, ttl: i64) -> Result<Answer, Status> {
     let mut leases = LeaseClient::new(channel.clone());
     let granted = leases.lease_grant(LeaseGrantRequest { id, ttl }).await?;
     let put = PutRequest {
@@ -153,7 +146,7 @@ async fn grant<R: Runtime>(channel: Channel<R>, id: i64, ttl: i64) -> Result<Ans
     Ok(Answer::ok(granted.into_inner().ttl))
 }
 
-async fn keep_alive<R: Runtime>(channel: Channel<R>, id: i64) -> Result<Answer, Status> {
+async fn keep_alive(channel: Channel, id: i64) -> Result<Answer, Status> {
     let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
     let mut leases = LeaseClient::new(channel);
     let mut answers = leases.lease_keep_alive(requests).await?.into_inner();
@@ -162,7 +155,7 @@ async fn keep_alive<R: Runtime>(channel: Channel<R>, id: i64) -> Result<Answer, 
     Ok(Answer::ok(answer.ttl))
 }
 
-async fn revoke<R: Runtime>(channel: Channel<R>, id: i64) -> Result<Answer, Status> {
+async fn revoke(channel: Channel, id: i64) -> Result<Answer, Status> {
     let revoked = LeaseClient::new(channel)
         .lease_revoke(LeaseRevokeRequest { id })
         .await;
@@ -175,7 +168,7 @@ async fn revoke<R: Runtime>(channel: Channel<R>, id: i64) -> Result<Answer, Stat
     }
 }
 
-async fn is_alive<R: Runtime>(channel: Channel<R>, id: i64) -> Result<Answer, Status> {
+async fn is_alive(channel: Channel, id: i64) -> Result<Answer, Status> {
     let request = RangeRequest {
         key: key(id).into(),
         ..RangeRequest::default()

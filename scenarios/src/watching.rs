@@ -23,7 +23,7 @@ use quorate::proto::etcdserverpb::{
     RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use quorate::proto::mvccpb::{Event, event::EventType};
-use quorate::runtime::{Runtime, timeout};
+use quorate::runtime;
 use quorate::transport::{Channel, LongLived};
 use quorate_jepsen_style::check::watch::{
     Begin, Change, ChangeKind, Response, Sent, Watch, watches,
@@ -54,7 +54,7 @@ const STAYS_AWAY: Duration = Duration::from_millis(2_500);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a client waits for an answer, and for a connection that does not answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The events and lists that one watcher received.
 #[derive(Clone, Debug, Default)]
@@ -170,24 +170,24 @@ impl Follower {
     }
 
     /// Watches until the machine of the clients is gone, or a node repeats itself.
-    pub async fn follow<R: Runtime>(self) {
+    pub async fn follow(self) {
         if let Some(node) = self.node() {
-            let channel = channel::<R>(node);
+            let channel = channel(node);
             while !self.followed().has_given_up {
                 // Why a stream ended does not matter: the next one begins where it was.
                 let _ = self.stream(node, &channel).await;
-                R::sleep(PAUSE).await;
+                runtime::sleep(PAUSE).await;
             }
         }
         let nodes = self.nodes.iter().cycle();
         for node in nodes.take_while(|_| !self.followed().has_given_up) {
-            let channel = channel::<R>(*node);
-            let _ = timeout::<R, _>(STAYS, self.stream(*node, &channel)).await;
-            R::sleep(STAYS_AWAY).await;
+            let channel = channel(*node);
+            let _ = runtime::timeout(STAYS, self.stream(*node, &channel)).await;
+            runtime::sleep(STAYS_AWAY).await;
         }
     }
 
-    async fn stream<R: Runtime>(&self, node: HostId, channel: &Channel<R>) -> Result<(), Status> {
+    async fn stream(&self, node: HostId, channel: &Channel) -> Result<(), Status> {
         let starts = self.followed().last.map(|last| last + 1);
         // Each request for progress wakes the stream, so that some clients do without.
         let progress = node.number().is_multiple_of(2).then_some(PROGRESS);
@@ -246,7 +246,7 @@ fn begun(node: HostId, watcher: usize, start: i64) -> Watch {
 }
 
 /// Reads all keys.
-pub(crate) async fn list<R: Runtime>(channel: &Channel<R>) -> Result<Listing, Status> {
+pub(crate) async fn list(channel: &Channel) -> Result<Listing, Status> {
     let request = RangeRequest {
         key: PREFIX.into(),
         range_end: BEHIND.into(),
@@ -264,23 +264,23 @@ pub(crate) async fn list<R: Runtime>(channel: &Channel<R>) -> Result<Listing, St
 }
 
 /// Watches all keys.
-pub(crate) async fn open<R: Runtime>(
-    channel: &Channel<R>,
+pub(crate) async fn open(
+    channel: &Channel,
     start: i64,
 ) -> Result<tonic::Streaming<WatchResponse>, Status> {
     watch(channel, stream::iter([create(0, start)])).await
 }
 
 /// Opens a stream with all [`WATCHERS`]. It may ask for progress again and again.
-async fn open_all<R: Runtime>(
-    channel: &Channel<R>,
+async fn open_all(
+    channel: &Channel,
     starts: [i64; WATCHERS.len()],
     progress: Option<Duration>,
 ) -> Result<tonic::Streaming<WatchResponse>, Status> {
     let creates = starts.into_iter().enumerate();
     let creates = stream::iter(creates.map(|(watcher, start)| create(watcher, start)));
     let asked = stream::iter(progress).cycle().then(async |pause| {
-        R::sleep(pause).await;
+        runtime::sleep(pause).await;
         RequestUnion::ProgressRequest(WatchProgressRequest {})
     });
     watch(channel, creates.chain(asked)).await
@@ -298,8 +298,8 @@ fn create(watcher: usize, start_revision: i64) -> RequestUnion {
     })
 }
 
-async fn watch<R: Runtime>(
-    channel: &Channel<R>,
+async fn watch(
+    channel: &Channel,
     requests: impl Stream<Item = RequestUnion> + Send + 'static,
 ) -> Result<tonic::Streaming<WatchResponse>, Status> {
     let requests = requests.map(|request| WatchRequest {
@@ -314,8 +314,8 @@ async fn watch<R: Runtime>(
     Ok(client.watch(request).await?.into_inner())
 }
 
-pub(crate) fn channel<R: Runtime>(node: HostId) -> Channel<R> {
-    client_channel(node, PATIENCE)
+pub(crate) fn channel(node: HostId) -> Channel {
+    client_channel(node, TIMEOUT)
 }
 
 fn text(bytes: &[u8]) -> Value {

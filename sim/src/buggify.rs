@@ -41,7 +41,7 @@ pub const POINTS: [&str; 22] = [
 
 /// The effect of a point on a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stumble {
+pub enum PointEffect {
     /// All other ready tasks run first.
     Yield,
     /// The task waits for this time.
@@ -52,7 +52,7 @@ pub enum Stumble {
     Fail,
 }
 
-impl fmt::Display for Stumble {
+impl fmt::Display for PointEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Yield => f.write_str("yields"),
@@ -102,17 +102,17 @@ impl Points {
     }
 
     /// The effect on a task that passes a point now.
-    pub fn stumble(&mut self, point: &'static str) -> Option<Stumble> {
+    pub fn pass_point(&mut self, point: &'static str) -> Option<PointEffect> {
         self.strikes(point)?;
-        let stumble = match self.rng.random_range(0..100) {
-            0..55 => Stumble::Delay(self.time(200)),
-            55..96 => Stumble::Yield,
-            _ => Stumble::Crash(self.time(3_000)),
+        let effect = match self.rng.random_range(0..100) {
+            0..55 => PointEffect::Delay(self.time(200)),
+            55..96 => PointEffect::Yield,
+            _ => PointEffect::Crash(self.time(3_000)),
         };
-        if let Stumble::Crash(time) = stumble {
+        if let PointEffect::Crash(time) = effect {
             self.dark_for = Some(time);
         }
-        Some(stumble)
+        Some(effect)
     }
 
     /// Whether the operation at a point fails now.
@@ -162,7 +162,7 @@ mod tests {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 in_core(&path, found);
-            } else if !path.ends_with("runtime/buggify.rs") {
+            } else {
                 let text = fs::read_to_string(&path).expect("text");
                 let names = text.split("\"buggify/").skip(1);
                 let names = names.filter_map(|rest| rest.split('"').next());
@@ -182,16 +182,16 @@ mod tests {
     }
 
     /// The effects of many points on a machine in a run.
-    fn met(machine: u64, run: u64) -> Vec<Option<Stumble>> {
+    fn met(machine: u64, run: u64) -> Vec<Option<PointEffect>> {
         let mut points = Points::new(Seed::new(machine));
         points.switch(Some(Seed::new(run)));
         (0..600)
-            .map(|turn| points.stumble(NAMES[turn % NAMES.len()]))
+            .map(|turn| points.pass_point(NAMES[turn % NAMES.len()]))
             .collect()
     }
 
     #[test]
-    fn trouble_follows_from_the_seeds_and_some_points_make_none() {
+    fn impairment_follows_from_the_seeds_and_some_points_make_none() {
         assert_eq!(met(1, 1), met(1, 1));
         assert_ne!(met(1, 1), met(2, 1));
         let silent = |run| {
@@ -203,18 +203,18 @@ mod tests {
         assert!(silences.iter().any(|count| *count < NAMES.len()));
         let distinct = silences.iter().collect::<BTreeSet<_>>();
         assert!(distinct.len() > 2, "how many differs by run: {silences:?}");
-        let all: Vec<Stumble> = (0..40).flat_map(|run| met(1, run)).flatten().collect();
-        let of = |kind: fn(&Stumble) -> bool| all.iter().filter(|stumble| kind(stumble)).count();
-        let yields = of(|stumble| *stumble == Stumble::Yield);
-        let delays = of(|stumble| matches!(stumble, Stumble::Delay(_)));
-        let crashes = of(|stumble| matches!(stumble, Stumble::Crash(_)));
+        let all: Vec<PointEffect> = (0..40).flat_map(|run| met(1, run)).flatten().collect();
+        let of = |kind: fn(&PointEffect) -> bool| all.iter().filter(|effect| kind(effect)).count();
+        let yields = of(|effect| *effect == PointEffect::Yield);
+        let delays = of(|effect| matches!(effect, PointEffect::Delay(_)));
+        let crashes = of(|effect| matches!(effect, PointEffect::Crash(_)));
         assert!(yields > 0 && delays > 0 && crashes > 0 && crashes < yields);
     }
 
     #[test]
-    fn points_that_are_off_make_no_trouble_and_every_firing_is_counted() {
+    fn points_that_are_off_make_no_impairment_and_every_firing_is_counted() {
         let mut points = Points::new(Seed::new(1));
-        assert!((0..1000).all(|_| points.stumble("a").is_none() && !points.fails("b")));
+        assert!((0..1000).all(|_| points.pass_point("a").is_none() && !points.fails("b")));
         points.switch((0..).map(Seed::new).find(|run| rate(*run, "a") == 100));
         let fired = (0..1000).filter(|_| points.fails("a")).count() as u64;
         assert!((50..200).contains(&fired), "{fired}");

@@ -24,9 +24,9 @@ pub struct Strobe {
     pub millis: i64,
 }
 
-/// A trouble of a machine's clocks, which ends after a while.
+/// An impairment of a machine's clocks, which ends after a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClockTrouble {
+pub enum ClockImpairment {
     /// Both clocks run faster by this number of millionths, or slower if it is negative.
     Drift(i32),
     /// Both clocks jump forward.
@@ -46,12 +46,12 @@ pub struct ClockError {
     pub per_million: i32,
 }
 
-/// The number of a trouble that has begun, by which it is ended.
+/// The number of an impairment that has begun, by which it is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClockTroubleId(u64);
+pub struct ClockImpairmentId(u64);
 
-impl ClockTroubleId {
-    /// The trouble of this number. A world gives each trouble of a machine's clocks another number.
+impl ClockImpairmentId {
+    /// The impairment of this number. A world gives each impairment of a machine's clocks another number.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
@@ -66,13 +66,13 @@ pub struct MachineClock {
     at: Duration,
     /// The lasting error.
     built: ClockError,
-    /// By how many millionths both clocks run too fast while there is no trouble.
+    /// By how many millionths both clocks run too fast while there is no impairment.
     own_drift: i32,
     wall_offset_millis: i64,
     strobe: Option<Strobe>,
-    /// The present troubles, and since when there is each. Troubles add up, and each ends on its
+    /// The present impairments, and since when there is each. Impairments add up, and each ends on its
     /// own.
-    troubles: BTreeMap<ClockTroubleId, (Duration, ClockTrouble)>,
+    impairments: BTreeMap<ClockImpairmentId, (Duration, ClockImpairment)>,
     begun: u64,
 }
 
@@ -90,7 +90,7 @@ impl MachineClock {
             own_drift: 0,
             wall_offset_millis: 0,
             strobe: None,
-            troubles: BTreeMap::new(),
+            impairments: BTreeMap::new(),
             begun: 0,
         }
     }
@@ -104,13 +104,16 @@ impl MachineClock {
 
     /// How many microseconds the monotonic clock shows for each second of the world.
     fn rate(&self) -> u32 {
-        if self.troubles.is_empty() && self.own_drift == 0 {
+        if self.impairments.is_empty() && self.own_drift == 0 {
             return 1_000_000;
         }
-        let drifts = self.troubles.values().map(|(_, trouble)| match trouble {
-            ClockTrouble::Drift(per_million) => *per_million,
-            _ => 0,
-        });
+        let drifts = self
+            .impairments
+            .values()
+            .map(|(_, impairment)| match impairment {
+                ClockImpairment::Drift(per_million) => *per_million,
+                _ => 0,
+            });
         let drift = drifts.fold(self.own_drift, i32::saturating_add);
         1_000_000_u32.saturating_add_signed(drift).max(1)
     }
@@ -138,13 +141,16 @@ impl MachineClock {
             let odd = elapsed.as_nanos() / strobe.period.as_nanos().max(1) % 2 == 1;
             if odd { strobe.millis } else { 0 }
         };
-        let troubles = self.troubles.values().map(|(_, trouble)| match trouble {
-            ClockTrouble::Bump(millis) => *millis,
-            ClockTrouble::Strobe(strobe) => strobed(strobe),
-            ClockTrouble::Drift(_) | ClockTrouble::Jump(_) => 0,
-        });
+        let impairments = self
+            .impairments
+            .values()
+            .map(|(_, impairment)| match impairment {
+                ClockImpairment::Bump(millis) => *millis,
+                ClockImpairment::Strobe(strobe) => strobed(strobe),
+                ClockImpairment::Drift(_) | ClockImpairment::Jump(_) => 0,
+            });
         let own = self.strobe.as_ref().map_or(0, strobed);
-        let offset = self.wall_offset_millis + own + troubles.sum::<i64>();
+        let offset = self.wall_offset_millis + own + impairments.sum::<i64>();
         let monotonic =
             i64::try_from(self.now(elapsed).since_start().as_millis()).unwrap_or(i64::MAX / 2);
         WallTime::from_millis(u64::try_from(EPOCH_MILLIS + monotonic + offset).unwrap_or(0))
@@ -171,33 +177,33 @@ impl MachineClock {
         self.at = elapsed;
     }
 
-    /// Begins a trouble. Those that there are go on.
-    pub fn begin(&mut self, elapsed: Duration, trouble: ClockTrouble) -> ClockTroubleId {
+    /// Begins an impairment. Those that there are go on.
+    pub fn begin(&mut self, elapsed: Duration, impairment: ClockImpairment) -> ClockImpairmentId {
         self.reach(elapsed);
-        if let ClockTrouble::Jump(by) = trouble {
+        if let ClockImpairment::Jump(by) = impairment {
             self.jump(by);
         }
         self.begun += 1;
-        let id = ClockTroubleId(self.begun);
-        self.troubles.insert(id, (elapsed, trouble));
+        let id = ClockImpairmentId(self.begun);
+        self.impairments.insert(id, (elapsed, impairment));
         id
     }
 
-    /// Ends one trouble, and no other. Wall time is then as if the trouble had not been, but the
+    /// Ends one impairment, and no other. Wall time is then as if the impairment had not been, but the
     /// monotonic clock keeps what it has gained or lost. Nothing happens if a heal has ended the
-    /// trouble before.
-    pub fn end(&mut self, elapsed: Duration, id: ClockTroubleId) {
+    /// impairment before.
+    pub fn end(&mut self, elapsed: Duration, id: ClockImpairmentId) {
         self.reach(elapsed);
-        let Some((since, trouble)) = self.troubles.remove(&id) else {
+        let Some((since, impairment)) = self.impairments.remove(&id) else {
             return;
         };
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(0);
-        self.wall_offset_millis -= match trouble {
-            ClockTrouble::Drift(per_million) => {
+        self.wall_offset_millis -= match impairment {
+            ClockImpairment::Drift(per_million) => {
                 millis(elapsed.saturating_sub(since)) * i64::from(per_million) / 1_000_000
             }
-            ClockTrouble::Jump(by) => millis(by),
-            ClockTrouble::Bump(_) | ClockTrouble::Strobe(_) => 0,
+            ClockImpairment::Jump(by) => millis(by),
+            ClockImpairment::Bump(_) | ClockImpairment::Strobe(_) => 0,
         };
     }
 
@@ -216,11 +222,11 @@ impl MachineClock {
         self.strobe = strobe;
     }
 
-    /// Ends all troubles. Wall time and the rate are then wrong only by the lasting error. The
+    /// Ends all impairments. Wall time and the rate are then wrong only by the lasting error. The
     /// monotonic clock keeps what it has gained or lost.
     pub fn heal(&mut self, elapsed: Duration) {
         self.reach(elapsed);
-        self.troubles.clear();
+        self.impairments.clear();
         self.drift(elapsed, self.built.per_million);
         let ahead = i128::try_from(self.shown.as_millis()).unwrap_or(0)
             - i128::try_from(elapsed.as_millis()).unwrap_or(0);
@@ -257,7 +263,7 @@ mod tests {
         });
         assert_eq!(right.millis() - clock.wall(Duration::ZERO).millis(), 5_000);
         assert_eq!(clock.now(secs(10)).since_start(), secs(11));
-        clock.begin(secs(10), ClockTrouble::Bump(60_000));
+        clock.begin(secs(10), ClockImpairment::Bump(60_000));
         clock.heal(secs(10));
         let healed = clock.wall(secs(10)).millis();
         assert_eq!(healed, right.millis() + 10_000 - 5_000);
@@ -297,13 +303,13 @@ mod tests {
     }
 
     #[test]
-    fn trouble_that_ends_ends_no_other() {
+    fn impairment_that_ends_ends_no_other() {
         let mut clock = MachineClock::new();
         let right = clock.wall(secs(0)).millis();
         let after = |seconds: u64, off: i64| right + seconds * 1_000 + off.unsigned_abs();
-        let bump = clock.begin(secs(0), ClockTrouble::Bump(7_000));
-        let drift = clock.begin(secs(10), ClockTrouble::Drift(500_000));
-        let jump = clock.begin(secs(10), ClockTrouble::Jump(secs(3)));
+        let bump = clock.begin(secs(0), ClockImpairment::Bump(7_000));
+        let drift = clock.begin(secs(10), ClockImpairment::Drift(500_000));
+        let jump = clock.begin(secs(10), ClockImpairment::Jump(secs(3)));
         assert_eq!(
             clock.wall(secs(20)).millis(),
             after(20, 7_000 + 5_000 + 3_000)
@@ -321,7 +327,7 @@ mod tests {
             period: secs(1),
             millis: 500,
         };
-        let strobe = clock.begin(secs(30), ClockTrouble::Strobe(strobe));
+        let strobe = clock.begin(secs(30), ClockImpairment::Strobe(strobe));
         clock.end(secs(30), bump);
         assert_eq!(clock.wall(secs(31)).millis(), after(31, 500));
         clock.heal(secs(31));

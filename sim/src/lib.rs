@@ -9,7 +9,7 @@
 //! | word | means |
 //! |---|---|
 //! | engine | madsim or turmoil ([`engine::Engine`]) |
-//! | runtime | core's `Runtime` over an engine ([`runtime::SimulatedRuntime`]) |
+//! | runtime | core's `Runtime` over an engine (`runtime.rs`) |
 //! | machine | what stays when a process stops: clocks, disk, place in the network ([`machine::Machine`]) |
 //! | host | a machine as the network knows it, by number and address ([`host::HostId`]) |
 //! | program, process | what a machine runs; what runs from a start to the next stop |
@@ -66,7 +66,7 @@ pub mod options;
 pub mod outages;
 pub mod prelude;
 mod process;
-pub mod runtime;
+mod runtime;
 pub mod seed;
 pub mod slowness;
 mod sync;

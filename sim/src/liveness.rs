@@ -2,7 +2,7 @@
 //!
 //! It is not enough that all nodes are equal, because they can be equally old. A cluster has
 //! converged when all of this is true: every node runs and knows the same leader and the same
-//! members, no node reports trouble, no joint configuration is left, every node has applied what
+//! members, no node reports impairment, no joint configuration is left, every node has applied what
 //! was ever applied, all states are equal, and a new write succeeds.
 
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ pub struct NodeStatus {
     /// The members that the node knows, each with its role.
     pub members: Vec<(u64, i32)>,
     /// Why the node does not write, if it does not.
-    pub trouble: Option<String>,
+    pub impairment: Option<String>,
     /// The digest of the node's state, with the index up to which it covers the log. Nothing if the
     /// node was not asked or did not answer.
     pub digest: Option<(u64, String)>,
@@ -74,8 +74,8 @@ impl fmt::Display for NodeStatus {
             let role = role.trim_start_matches("ROLE_").to_lowercase();
             write!(f, " {id:x} {role}")?;
         }
-        match &self.trouble {
-            Some(trouble) => write!(f, ", trouble: {trouble}"),
+        match &self.impairment {
+            Some(impairment) => write!(f, ", impairment: {impairment}"),
             None => Ok(()),
         }
     }
@@ -106,7 +106,7 @@ pub enum NotYet {
     /// changed.
     MembersDiffer(HostId, HostId),
     /// A node does not write, for this reason.
-    Trouble(HostId, String),
+    Impairment(HostId, String),
     /// A node is in a joint configuration.
     Joint(HostId),
     /// A node has not applied an entry that another node has applied.
@@ -143,7 +143,7 @@ impl fmt::Display for NotYet {
             Self::MembersDiffer(one, other) => {
                 write!(f, "{one} and {other} know different members")
             }
-            Self::Trouble(host, why) => write!(f, "{host} does not write: {why}"),
+            Self::Impairment(host, why) => write!(f, "{host} does not write: {why}"),
             Self::Joint(host) => write!(f, "{host} is in a joint configuration"),
             Self::Behind {
                 host,
@@ -178,8 +178,8 @@ pub fn converged(nodes: &[NodeStatus], wanted: u64) -> Result<(), NotYet> {
         if node.presence != Presence::Up {
             return Err(NotYet::NotUp(host, node.presence.clone()));
         }
-        if let Some(trouble) = &node.trouble {
-            return Err(NotYet::Trouble(host, trouble.clone()));
+        if let Some(impairment) = &node.impairment {
+            return Err(NotYet::Impairment(host, impairment.clone()));
         }
         if node.leader.is_none() {
             return Err(NotYet::NoLeader(host));
@@ -247,7 +247,7 @@ mod tests {
             voters: 3,
             joint: false,
             members: vec![(1, 1), (2, 1), (3, 1)],
-            trouble: None,
+            impairment: None,
             digest: Some((50, "d".to_owned())),
         }
     }
@@ -287,7 +287,7 @@ mod tests {
             })
         );
         assert!(
-            with(|node| node.trouble = Some("full".to_owned()))
+            with(|node| node.impairment = Some("full".to_owned()))
                 .unwrap_err()
                 .to_string()
                 .contains("full")

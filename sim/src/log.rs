@@ -77,7 +77,7 @@ impl<E: Engine> Subscriber for Keeper<E> {
     /// The levels that a node logs without options.
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let least = match metadata.target().split("::").next() {
-            Some("quorate") => Level::INFO,
+            Some("quorate" | "quorate_store") => Level::INFO,
             Some("openraft") => Level::ERROR,
             _ => return false,
         };

@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 use rand::rngs::SmallRng;
 
-use crate::buggify::{Points, Stumble};
+use crate::buggify::{PointEffect, Points};
 use crate::clock::MachineClock;
 use crate::disk::Disk;
 use crate::host::HostId;
 use crate::invariants::{Witness, kind};
 use crate::net::Network;
 use crate::seed::Seed;
-use crate::slowness::{ProcessorTroubleId, Slowness};
+use crate::slowness::{ProcessorImpairmentId, Slowness};
 use crate::sync::guard;
 use crate::trace::{Detail, Place, Trace};
 
@@ -135,13 +135,13 @@ impl Machine {
     }
 
     /// From now on a task that is ready waits for up to `longest` before it is polled.
-    pub fn slow_down(&self, longest: Duration) -> ProcessorTroubleId {
+    pub fn slow_down(&self, longest: Duration) -> ProcessorImpairmentId {
         self.slow.store(true, Ordering::SeqCst);
         guard(&self.slowness).begin(longest)
     }
 
     /// Ends one slowness, and no other.
-    pub fn speed_up(&self, begun: ProcessorTroubleId) {
+    pub fn speed_up(&self, begun: ProcessorImpairmentId) {
         let mut slowness = guard(&self.slowness);
         slowness.end(begun);
         self.slow.store(!slowness.is_over(), Ordering::SeqCst);
@@ -208,26 +208,26 @@ impl Machine {
     }
 
     /// The effect on a task that passes a named point.
-    pub(crate) fn stumble(&self, point: &'static str, elapsed: Duration) -> Option<Stumble> {
-        let stumble = self.points().stumble(point)?;
-        self.note(point, stumble, elapsed);
-        if let Stumble::Crash(_) = stumble {
+    pub(crate) fn pass_point(&self, point: &'static str, elapsed: Duration) -> Option<PointEffect> {
+        let effect = self.points().pass_point(point)?;
+        self.note(point, effect, elapsed);
+        if let PointEffect::Crash(_) = effect {
             self.disk.cut_power();
         }
-        Some(stumble)
+        Some(effect)
     }
 
     /// Whether an operation of a task fails at a named point.
     pub(crate) fn fails(&self, point: &'static str, elapsed: Duration) -> bool {
         let fails = self.points().fails(point);
         if fails {
-            self.note(point, Stumble::Fail, elapsed);
+            self.note(point, PointEffect::Fail, elapsed);
         }
         fails
     }
 
-    fn note(&self, point: &'static str, stumble: Stumble, elapsed: Duration) {
-        let detail = Detail::Text(stumble.to_string());
+    fn note(&self, point: &'static str, effect: PointEffect, elapsed: Duration) {
+        let detail = Detail::Text(effect.to_string());
         self.trace
             .record(elapsed, Place::Host(self.id), point, detail);
     }

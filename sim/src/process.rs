@@ -19,7 +19,7 @@ use quorate::runtime::{Instant, TaskEnd};
 use tokio::sync::oneshot;
 
 use crate::disk::Mount;
-use crate::engine::Time;
+use crate::engine::{MachineTask, Time};
 use crate::machine::Machine;
 use crate::sync::guard;
 
@@ -31,7 +31,7 @@ pub(crate) struct Process {
     pub(crate) mount: Mount,
     over: AtomicBool,
     /// The futures of all tasks, by the number of the task.
-    futures: Mutex<BTreeMap<u64, Weak<dyn DropFuture>>>,
+    futures: Mutex<BTreeMap<u64, Weak<SharedFuture>>>,
 }
 
 impl Process {
@@ -76,15 +76,10 @@ impl Process {
     }
 }
 
-/// Drops a future whose type is not known.
-trait DropFuture: Send + Sync {
-    fn drop_future(&self);
-}
-
 /// The future of a task until the task has ended. It is locked while it is polled.
-struct SharedFuture<F>(Mutex<Option<Pin<Box<F>>>>);
+struct SharedFuture(Mutex<Option<MachineTask>>);
 
-impl<F: Send> DropFuture for SharedFuture<F> {
+impl SharedFuture {
     fn drop_future(&self) {
         // A future that is being polled is dropped by its task.
         let future = match self.0.try_lock() {
@@ -207,11 +202,11 @@ impl EngineTime {
 }
 
 /// A task of a process. Its process is the current one while the task is polled.
-pub(crate) struct ProcessTask<F: Future + Send + 'static> {
+pub(crate) struct ProcessTask {
     process: Arc<Process>,
     number: u64,
-    future: Arc<SharedFuture<F>>,
-    answer: Option<oneshot::Sender<Result<F::Output, TaskEnd>>>,
+    future: Arc<SharedFuture>,
+    answer: Option<oneshot::Sender<Result<(), TaskEnd>>>,
     abort: Arc<Abort>,
     time: EngineTime,
     /// The wait for a slow processor.
@@ -219,24 +214,23 @@ pub(crate) struct ProcessTask<F: Future + Send + 'static> {
 }
 
 /// The handle on a task: its answer, and a way to abort it.
-pub(crate) struct TaskControl<T> {
-    pub(crate) answer: oneshot::Receiver<Result<T, TaskEnd>>,
+pub(crate) struct TaskControl {
+    pub(crate) answer: oneshot::Receiver<Result<(), TaskEnd>>,
     pub(crate) abort: Arc<Abort>,
 }
 
-impl<F: Future + Send + 'static> ProcessTask<F> {
+impl ProcessTask {
     pub(crate) fn new(
         process: Arc<Process>,
-        future: F,
+        future: MachineTask,
         time: EngineTime,
-    ) -> (Self, TaskControl<F::Output>) {
+    ) -> (Self, TaskControl) {
         let (sender, answer) = oneshot::channel();
         let abort = Arc::new(Abort::default());
         let number = process.machine.next_task();
-        let shared = Arc::new(SharedFuture(Mutex::new(Some(Box::pin(future)))));
-        let listed: Weak<SharedFuture<F>> = Arc::downgrade(&shared);
+        let shared = Arc::new(SharedFuture(Mutex::new(Some(future))));
         let mut futures = guard(&process.futures);
-        futures.insert(number, listed);
+        futures.insert(number, Arc::downgrade(&shared));
         process.machine.note_tasks(futures.len());
         drop(futures);
         let control = TaskControl {
@@ -271,7 +265,7 @@ impl<F: Future + Send + 'static> ProcessTask<F> {
         waits
     }
 
-    fn end(&mut self, outcome: Result<F::Output, TaskEnd>) {
+    fn end(&mut self, outcome: Result<(), TaskEnd>) {
         self.drop_future();
         if let Some(answer) = self.answer.take() {
             // The maker may have dropped its end.
@@ -288,7 +282,7 @@ impl<F: Future + Send + 'static> ProcessTask<F> {
     }
 }
 
-impl<F: Future + Send + 'static> Future for ProcessTask<F> {
+impl Future for ProcessTask {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -321,7 +315,7 @@ impl<F: Future + Send + 'static> Future for ProcessTask<F> {
         };
         match polled {
             Ok(Poll::Pending) => return Poll::Pending,
-            Ok(Poll::Ready(output)) => this.end(Ok(output)),
+            Ok(Poll::Ready(())) => this.end(Ok(())),
             Err(payload) => {
                 this.process
                     .machine
@@ -333,10 +327,7 @@ impl<F: Future + Send + 'static> Future for ProcessTask<F> {
     }
 }
 
-// Nothing in here is pinned in place: the future is boxed.
-impl<F: Future + Send + 'static> Unpin for ProcessTask<F> {}
-
-impl<F: Future + Send + 'static> Drop for ProcessTask<F> {
+impl Drop for ProcessTask {
     /// The first task of an ended process that is dropped drops the futures of all others.
     fn drop(&mut self) {
         if self.process.is_ended() {

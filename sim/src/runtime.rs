@@ -1,8 +1,7 @@
 //! Core's runtime over an engine. The code is the same over both engines, so that a fault means the
 //! same.
 
-use std::fmt;
-use std::future::Future;
+use std::any::Any;
 use std::io;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -10,151 +9,156 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use quorate::runtime::{Event, Instant, Listener, Runtime, TaskEnd, TaskHandle, WallTime, Worker};
+use quorate::event::Event;
+use quorate::runtime::{
+    BoxFuture, Disk, Instant, Job, JobQueue, Listener, Runtime, Sleep, Stream, TaskEnd, TaskHandle,
+    WallTime,
+};
 use rand::Rng;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::buggify::Stumble;
+use crate::buggify::PointEffect;
 use crate::clock::MachineClock;
-use crate::disk::Mount;
 use crate::engine::Engine;
 use crate::host::HostId;
-use crate::net::{LinkStream, Network};
-use crate::process::{
-    Abort, EngineTime, Process, ProcessTask, TaskControl, current, shown_by, with_current,
-};
+use crate::net::Network;
+use crate::process::{Abort, EngineTime, Process, ProcessTask, current, shown_by, with_current};
 
 /// A shorter wait is added to the next one, because engines wait for at least a millisecond.
 const SHORTEST_WAIT: Duration = Duration::from_micros(500);
 
 /// Core's runtime over the engine `E`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SimulatedRuntime<E>(PhantomData<E>);
+#[derive(Debug)]
+pub(crate) struct SimulatedRuntime<E>(PhantomData<fn() -> E>);
+
+impl<E: Engine> SimulatedRuntime<E> {
+    /// The runtime that the thread of a simulation enters.
+    pub(crate) const INSTANCE: &'static dyn Runtime = &Self(PhantomData);
+}
 
 /// The current process.
 fn here() -> Arc<Process> {
-    current().expect("a task of a simulated node is started by Runtime::spawn")
+    current().expect("a task of a simulated node is started by runtime::spawn")
 }
 
 impl<E: Engine> Runtime for SimulatedRuntime<E> {
-    type Stream = LinkStream<E::Socket, E>;
-    type Listener = SimulatedListener<E>;
-    type Disk = Mount;
-    type Task<T: Send + 'static> = SimulatedTask<T>;
-    type Sleep = SimulatedSleep<E>;
-    type Worker = SimulatedWorker;
-
-    const OBSERVED: bool = true;
-
     /// The clock of the machine, or that of the world in a destructor that runs after its machine
     /// is gone.
-    fn now() -> Instant {
+    fn now(&self) -> Instant {
         let right = || MachineClock::new().now(E::elapsed());
         shown_by(|process| process.machine.clock().now(E::elapsed())).unwrap_or_else(right)
     }
 
-    fn wall() -> WallTime {
+    fn wall(&self) -> WallTime {
         let right = || MachineClock::new().wall(E::elapsed());
         with_current(|process| process.machine.clock().wall(E::elapsed())).unwrap_or_else(right)
     }
 
-    fn sleep(duration: Duration) -> SimulatedSleep<E> {
+    fn sleep(&self, duration: Duration) -> Sleep {
         let process = here();
-        let deadline = Self::now() + duration;
+        let deadline = self.now() + duration;
         let real = process.machine.clock().real(duration);
-        SimulatedSleep {
+        Box::pin(SimulatedSleep::<E> {
             process,
             deadline,
             wait: Box::pin(E::wait(real)),
-        }
+        })
     }
 
-    fn spawn<F>(future: F) -> SimulatedTask<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> Box<dyn TaskHandle> {
         let process = here();
         let over = process.is_over();
-        let (task, control) = ProcessTask::new(process, future, EngineTime::of::<E>());
+        let (task, control) = ProcessTask::new(process, task, EngineTime::of::<E>());
         // A destructor on a machine that is being stopped may spawn a task. Nothing would run it.
         if !over {
             E::spawn(task);
         }
-        SimulatedTask::new(control)
-    }
-
-    fn random() -> u64 {
-        here().machine.jitter().next_u64()
-    }
-
-    fn secret(bytes: &mut [u8]) {
-        here().machine.secrets().fill_bytes(bytes);
-    }
-
-    async fn listen(address: &str) -> io::Result<SimulatedListener<E>> {
-        let machine = Arc::clone(&here().machine);
-        let (_, port) = split(address)?;
-        let port = if port == 0 {
-            machine.network().free_port(machine.id())
-        } else {
-            port
-        };
-        let acceptor = E::bind(port).await?;
-        Ok(SimulatedListener {
-            acceptor,
-            host: machine.id(),
-            port,
-            network: machine.network().clone(),
+        Box::new(SimulatedTask {
+            answer: control.answer,
+            abort: control.abort,
         })
     }
 
-    async fn connect(address: &str) -> io::Result<Self::Stream> {
-        let machine = Arc::clone(&here().machine);
-        let (to, port) = split(address)?;
-        machine
-            .network()
-            .connect::<E>(machine.id(), to.unwrap_or(machine.id()), port)
-            .await
+    fn random(&self) -> u64 {
+        here().machine.jitter().next_u64()
     }
 
-    async fn blocking<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
+    fn secret(&self, bytes: &mut [u8]) {
+        here().machine.secrets().fill_bytes(bytes);
+    }
+
+    fn listen<'a>(&self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let machine = Arc::clone(&here().machine);
+            let (_, port) = split(address)?;
+            let port = if port == 0 {
+                machine.network().free_port(machine.id())
+            } else {
+                port
+            };
+            let acceptor = E::bind(port).await?;
+            Ok(Box::new(SimulatedListener::<E> {
+                acceptor,
+                host: machine.id(),
+                port,
+                network: machine.network().clone(),
+            }) as _)
+        })
+    }
+
+    fn connect<'a>(&self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let machine = Arc::clone(&here().machine);
+            let (to, port) = split(address)?;
+            let from = machine.id();
+            let stream = machine
+                .network()
+                .connect::<E>(from, to.unwrap_or(from), port);
+            Ok(Box::new(stream.await?) as _)
+        })
+    }
+
+    fn blocking(&self, job: Job) -> BoxFuture<'static, ()> {
         let process = here();
-        let answer = job();
-        pay::<E>(&process).await;
-        answer
+        job();
+        Box::pin(async move { pay::<E>(&process).await })
     }
 
-    fn worker(_name: &str) -> SimulatedWorker {
+    fn worker(&self, _name: &str) -> Arc<dyn JobQueue> {
         let (jobs, queue) = mpsc::unbounded_channel();
         // A dropped handle does not end the task. The task ends when no sender of jobs is left.
-        let _task = Self::spawn(work::<E>(here(), queue));
-        SimulatedWorker { jobs }
+        let _task = self.spawn(Box::pin(work::<E>(here(), queue)));
+        Arc::new(SimulatedWorker { jobs })
     }
 
-    fn disk() -> Mount {
-        here().mount.clone()
+    fn disk(&self) -> Arc<dyn Disk> {
+        Arc::new(here().mount.clone())
     }
 
-    async fn stumble(point: &'static str) {
-        let process = here();
-        match process.machine.stumble(point, E::elapsed()) {
-            None | Some(Stumble::Fail) => {}
-            Some(Stumble::Yield) => yield_once().await,
-            Some(Stumble::Delay(time)) => E::wait(time).await,
+    fn fault_point(&self, point: &'static str) -> Option<Sleep> {
+        match here().machine.pass_point(point, E::elapsed())? {
+            PointEffect::Fail => None,
+            PointEffect::Yield => Some(Box::pin(yield_once())),
+            PointEffect::Delay(time) => Some(Box::pin(E::wait(time))),
             // The world will drop this task when it sees that the power is gone.
-            Some(Stumble::Crash(_)) => std::future::pending().await,
+            PointEffect::Crash(_) => Some(Box::pin(std::future::pending())),
         }
     }
 
-    fn fails(point: &'static str) -> bool {
+    fn fails(&self, point: &'static str) -> bool {
         here().machine.fails(point, E::elapsed())
     }
 
-    fn observe(event: impl FnOnce() -> Event) {
+    fn is_observed(&self) -> bool {
+        true
+    }
+
+    fn observe(&self, event: &dyn Any) {
         // Events from destructors on a machine that is being stopped say nothing about the node.
-        if let Some(process) = current().filter(|process| !process.is_over()) {
-            process.machine.tell(E::elapsed(), &event());
+        if let Some(process) = current().filter(|process| !process.is_over())
+            && let Some(event) = event.downcast_ref::<Event>()
+        {
+            process.machine.tell(E::elapsed(), event);
         }
     }
 }
@@ -198,7 +202,7 @@ async fn pay<E: Engine>(process: &Process) {
 }
 
 /// A wait by the clock of a machine.
-pub struct SimulatedSleep<E: Engine> {
+struct SimulatedSleep<E: Engine> {
     process: Arc<Process>,
     deadline: Instant,
     wait: Pin<Box<E::Wait>>,
@@ -225,22 +229,13 @@ impl<E: Engine> Future for SimulatedSleep<E> {
 }
 
 /// A handle on a simulated task.
-pub struct SimulatedTask<T> {
-    answer: oneshot::Receiver<Result<T, TaskEnd>>,
+struct SimulatedTask {
+    answer: oneshot::Receiver<Result<(), TaskEnd>>,
     abort: Arc<Abort>,
 }
 
-impl<T> SimulatedTask<T> {
-    fn new(control: TaskControl<T>) -> Self {
-        Self {
-            answer: control.answer,
-            abort: control.abort,
-        }
-    }
-}
-
-impl<T> Future for SimulatedTask<T> {
-    type Output = Result<T, TaskEnd>;
+impl Future for SimulatedTask {
+    type Output = Result<(), TaskEnd>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A task without an answer was dropped with its machine.
@@ -250,55 +245,45 @@ impl<T> Future for SimulatedTask<T> {
     }
 }
 
-impl<T: Send> TaskHandle<T> for SimulatedTask<T> {
+impl TaskHandle for SimulatedTask {
     fn abort(&self) {
         self.abort.ask();
     }
 }
 
-impl<T> fmt::Debug for SimulatedTask<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SimulatedTask")
-    }
-}
-
-/// Runs a job. Answers a function that hands the result over, to be called when the disk is done.
-type Job = Box<dyn FnOnce() -> Box<dyn FnOnce() + Send> + Send>;
+/// A job, and the channel that reports when the disk is done with it.
+type Queued = (Job, oneshot::Sender<()>);
 
 /// Runs jobs one after the other. Each takes as long as the disk took for it.
-#[derive(Debug, Clone)]
-pub struct SimulatedWorker {
-    jobs: mpsc::UnboundedSender<Job>,
+struct SimulatedWorker {
+    jobs: mpsc::UnboundedSender<Queued>,
 }
 
-async fn work<E: Engine>(process: Arc<Process>, mut queue: mpsc::UnboundedReceiver<Job>) {
-    while let Some(job) = queue.recv().await {
-        let tell = job();
+async fn work<E: Engine>(process: Arc<Process>, mut queue: mpsc::UnboundedReceiver<Queued>) {
+    while let Some((job, done)) = queue.recv().await {
+        job();
         pay::<E>(&process).await;
-        tell();
+        // The caller may have stopped waiting. The effect of the job stays.
+        let _ = done.send(());
     }
 }
 
-impl Worker for SimulatedWorker {
-    async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let (answer, answered) = oneshot::channel();
-        let job: Job = Box::new(move || {
-            let value = job();
-            // The caller may have stopped waiting. The effect of the job stays.
-            Box::new(move || drop(answer.send(value)))
-        });
-        let given = self.jobs.send(job);
-        match (given, answered.await) {
-            (Ok(()), Ok(value)) => value,
-            // The machine is being stopped, or a job has panicked. In both cases no caller waits
-            // for an answer.
-            _ => std::future::pending().await,
-        }
+impl JobQueue for SimulatedWorker {
+    fn run(&self, job: Job) -> BoxFuture<'static, ()> {
+        let (done, is_done) = oneshot::channel();
+        // If the queue is closed, `done` is dropped with the job.
+        let _ = self.jobs.send((job, done));
+        Box::pin(async {
+            if is_done.await.is_err() {
+                // The machine is being stopped, or a job has panicked. No caller goes on then.
+                std::future::pending::<()>().await;
+            }
+        })
     }
 }
 
 /// A port of a simulated machine that is listened on.
-pub struct SimulatedListener<E: Engine> {
+struct SimulatedListener<E: Engine> {
     acceptor: E::Acceptor,
     host: HostId,
     port: u16,
@@ -306,14 +291,14 @@ pub struct SimulatedListener<E: Engine> {
 }
 
 impl<E: Engine> Listener for SimulatedListener<E> {
-    type Stream = LinkStream<E::Socket, E>;
-
-    async fn accept(&self) -> io::Result<(Self::Stream, String)> {
-        let (stream, (host, port)) = self
-            .network
-            .accept::<E>(self.host, self.port, &self.acceptor)
-            .await?;
-        Ok((stream, format!("{}:{port}", host.ip())))
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, String)>> {
+        Box::pin(async {
+            let (stream, (host, port)) = self
+                .network
+                .accept::<E>(self.host, self.port, &self.acceptor)
+                .await?;
+            Ok((Box::new(stream) as _, format!("{}:{port}", host.ip())))
+        })
     }
 
     fn local_address(&self) -> String {

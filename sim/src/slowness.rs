@@ -14,9 +14,9 @@ use crate::seed::Seed;
 
 /// The number of a slowness that has begun, by which it is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ProcessorTroubleId(u64);
+pub struct ProcessorImpairmentId(u64);
 
-impl ProcessorTroubleId {
+impl ProcessorImpairmentId {
     /// The slowness of this number. A world gives each slowness of a machine another number.
     #[must_use]
     pub const fn new(number: u64) -> Self {
@@ -29,7 +29,7 @@ impl ProcessorTroubleId {
 pub(crate) struct Slowness {
     rng: SmallRng,
     /// The longest wait of each slowness. The longest of all counts, and each ends on its own.
-    longest: BTreeMap<ProcessorTroubleId, Duration>,
+    longest: BTreeMap<ProcessorImpairmentId, Duration>,
     begun: u64,
     late: u64,
 }
@@ -45,14 +45,14 @@ impl Slowness {
     }
 
     /// From now on a task waits for up to `longest`.
-    pub(crate) fn begin(&mut self, longest: Duration) -> ProcessorTroubleId {
+    pub(crate) fn begin(&mut self, longest: Duration) -> ProcessorImpairmentId {
         self.begun += 1;
-        let begun = ProcessorTroubleId(self.begun);
+        let begun = ProcessorImpairmentId(self.begun);
         self.longest.insert(begun, longest);
         begun
     }
 
-    pub(crate) fn end(&mut self, begun: ProcessorTroubleId) {
+    pub(crate) fn end(&mut self, begun: ProcessorImpairmentId) {
         self.longest.remove(&begun);
     }
 

@@ -278,7 +278,7 @@ pub struct ReportResponse {
     #[prost(int64, tag = "8")]
     pub compacted: i64,
     #[prost(string, tag = "9")]
-    pub trouble: ::prost::alloc::string::String,
+    pub problem: ::prost::alloc::string::String,
     #[prost(uint64, tag = "10")]
     pub database_bytes: u64,
     #[prost(uint64, tag = "11")]

@@ -25,7 +25,7 @@ use crate::proto::etcdserverpb::{
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, ResponseHeader,
 };
 use crate::proto::store::{AuthDisable, Caller, PasswordChange, UserAdd, command::Body};
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::ROOT;
 
 /// The text of etcd's error for a password of a user who has none. It has no code of its own.
@@ -111,18 +111,18 @@ pub(super) async fn authenticate<B: Backend>(
     })
 }
 
-async fn hash<R: Runtime, B: Backend>(backend: &B, password: String) -> Result<Vec<u8>, Status> {
+async fn hash<B: Backend>(backend: &B, password: String) -> Result<Vec<u8>, Status> {
     if password.len() > password::LONGEST {
         return Err(Status::unknown(password::TOO_LONG));
     }
     let mut salt = [0; 16];
-    R::secret(&mut salt);
+    runtime::secret(&mut salt);
     Ok(backend
         .hashing(move || password::hash(&password, salt))
         .await)
 }
 
-pub(super) async fn user_add<R: Runtime, B: Backend>(
+pub(super) async fn user_add<B: Backend>(
     backend: &B,
     request: AuthUserAddRequest,
 ) -> Result<AuthUserAddResponse, Status> {
@@ -133,7 +133,7 @@ pub(super) async fn user_add<R: Runtime, B: Backend>(
     let password_hash = if no_password {
         Vec::new()
     } else {
-        hash::<R, B>(backend, request.password).await?
+        hash::<B>(backend, request.password).await?
     };
     let add = UserAdd {
         name: request.name,
@@ -146,7 +146,7 @@ pub(super) async fn user_add<R: Runtime, B: Backend>(
 
 /// As in etcd, a request without a password may bring a bcrypt hash in base64. With neither, the
 /// user cannot log in with a password any more.
-pub(super) async fn user_change_password<R: Runtime, B: Backend>(
+pub(super) async fn user_change_password<B: Backend>(
     backend: &B,
     request: AuthUserChangePasswordRequest,
 ) -> Result<AuthUserChangePasswordResponse, Status> {
@@ -154,7 +154,7 @@ pub(super) async fn user_change_password<R: Runtime, B: Backend>(
         let decoded = STANDARD.decode(&request.hashed_password);
         decoded.map_err(|_| Status::unknown(NO_PASSWORD))?
     } else {
-        hash::<R, B>(backend, request.password).await?
+        hash::<B>(backend, request.password).await?
     };
     let change_to = PasswordChange {
         name: request.name,

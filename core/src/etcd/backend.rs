@@ -214,7 +214,7 @@ pub struct NodeStatus {
     /// Whether the node is a learner: it receives the log and does not vote.
     pub learner: bool,
     /// Everything that is wrong, for people.
-    pub troubles: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 /// The reason why the state machine did not answer a proposal. All but [`Self::Unknown`] mean that

@@ -1,6 +1,5 @@
 //! Counts, status codes and durations of client calls, under gRPC's own metric names.
 
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,7 +11,7 @@ use tonic::Status;
 
 use crate::metrics::{CALL_SECONDS, Counter, DISK_SECONDS, Exposition, Histogram, Kind};
 use crate::proto::schema::{METHODS, Method, Shape};
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::{self, Instant};
 use crate::transport::Body;
 
 /// The names of gRPC's codes in metrics, by number.
@@ -74,15 +73,14 @@ impl CallMetrics {
     }
 
     /// Counts a call that begins. None for an unknown method: a stranger could name any number.
-    pub(super) fn begin<R: Runtime>(self: &Arc<Self>, path: &str) -> Option<Call<R>> {
+    pub(super) fn begin(self: &Arc<Self>, path: &str) -> Option<Call> {
         let method = Method::find(path)?;
         self.0[method].started.increment();
         Some(Call {
             metrics: Arc::clone(self),
             method,
-            began: R::now(),
+            began: runtime::now(),
             has_ended: false,
-            runtime: PhantomData,
         })
     }
 
@@ -142,15 +140,14 @@ fn labels(method: &Method) -> [(&'static str, &'static str); 3] {
 }
 
 /// A call in progress. One that is dropped before its end was given up by the client.
-pub(super) struct Call<R> {
+pub(super) struct Call {
     metrics: Arc<CallMetrics>,
     method: usize,
     began: Instant,
     has_ended: bool,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<R: Runtime> Call<R> {
+impl Call {
     /// Counts the end of the call, which may be the end of its response.
     pub(super) fn respond(mut self, response: Response<Body>) -> Response<Body> {
         if let Some(code) = code_in(response.headers()) {
@@ -168,7 +165,7 @@ impl<R: Runtime> Call<R> {
 
     fn end(&mut self, code: usize) {
         let metrics = &self.metrics.0[self.method];
-        let took = R::now() - self.began;
+        let took = runtime::now() - self.began;
         metrics.ended[code].increment();
         metrics.took.observe(took);
         if let Some(requests) = &metrics.requests {
@@ -178,7 +175,7 @@ impl<R: Runtime> Call<R> {
     }
 }
 
-impl<R> Drop for Call<R> {
+impl Drop for Call {
     fn drop(&mut self) {
         // Without the clock, which a task cannot read while its simulated node ends.
         if !self.has_ended {
@@ -195,12 +192,12 @@ fn code_in(headers: &HeaderMap) -> Option<usize> {
 }
 
 /// A stream of responses, whose trailers end the call.
-struct CountedBody<R> {
+struct CountedBody {
     body: Body,
-    call: Call<R>,
+    call: Call,
 }
 
-impl<R: Runtime> http_body::Body for CountedBody<R> {
+impl http_body::Body for CountedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -232,7 +229,6 @@ mod tests {
 
     use super::*;
     use crate::etcd_error::EtcdError;
-    use crate::runtime::tokio::TokioRuntime;
 
     fn ended(metrics: &CallMetrics, path: &str) -> Vec<(&'static str, u64)> {
         let method = &metrics.0[Method::find(path).unwrap()];
@@ -244,7 +240,7 @@ mod tests {
     #[tokio::test]
     async fn each_call_ends_once_and_with_its_code() {
         let metrics = CallMetrics::new();
-        let begin = |path| metrics.begin::<TokioRuntime>(path).unwrap();
+        let begin = |path| metrics.begin(path).unwrap();
         let (put, watch) = ("/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch");
         begin(put).respond(Response::new(Body::default()));
         begin(put).respond(Status::from(EtcdError::NoLeader).into_http());
@@ -265,6 +261,6 @@ mod tests {
         drop(begin(watch).respond(Response::new(Body::page("an event"))));
         let expected = [("Canceled", 1), ("Unavailable", 1)];
         assert_eq!(ended(&metrics, watch), expected);
-        assert!(metrics.begin::<TokioRuntime>("/any/thing").is_none());
+        assert!(metrics.begin("/any/thing").is_none());
     }
 }

@@ -19,19 +19,18 @@ use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::runtime::Runtime;
 use crate::state::Subscription;
 
 /// The texts of etcd's errors, which have no code of their own.
 const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 
-pub(super) async fn campaign<R: Runtime, B: Backend>(
+pub(super) async fn campaign<B: Backend>(
     backend: Arc<B>,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let taking = Place::<R, B>::take(&backend, name.clone(), lease, value.clone());
+    let taking = Place::<B>::take(&backend, name.clone(), lease, value.clone());
     let (mut place, said) = taking.await?;
     let leader = LeaderKey {
         name,

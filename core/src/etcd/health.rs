@@ -9,7 +9,7 @@ use tonic::Status;
 use super::backend::Backend;
 use crate::proto::health::health_check_response::ServingStatus;
 use crate::proto::health::{HealthCheckRequest, HealthCheckResponse};
-use crate::runtime::Runtime;
+use crate::runtime;
 
 /// How often a watched status is looked at again.
 const ROUND: Duration = Duration::from_secs(5);
@@ -35,10 +35,10 @@ async fn status<B: Backend>(backend: &B) -> HealthCheckResponse {
 }
 
 /// Tells the status at once, and again whenever it has changed.
-pub(super) fn watch<R: Runtime, B: Backend>(
+pub(super) fn watch<B: Backend>(
     backend: Arc<B>,
     service: &str,
-) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static + use<R, B> {
+) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static + use<B> {
     let start = (backend, service.is_empty(), None);
     stream::unfold(start, async |(backend, is_known, told)| {
         loop {
@@ -52,7 +52,7 @@ pub(super) fn watch<R: Runtime, B: Backend>(
             if told != Some(now) {
                 return Some((Ok(now), (backend, is_known, Some(now))));
             }
-            R::sleep(ROUND).await;
+            runtime::sleep(ROUND).await;
         }
     })
 }

@@ -19,7 +19,7 @@ use crate::proto::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::proto::store::{LeaseGrant, LeaseRevoke, command::Body};
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::Response;
 use crate::transport::Messages;
 
@@ -29,7 +29,7 @@ const LONGEST_TTL: i64 = 9_000_000_000;
 /// The shortest time to live, in seconds: as in etcd, longer than it takes to elect a leader.
 const SHORTEST_TTL: i64 = 2;
 
-pub(super) async fn grant<R: Runtime, B: Backend>(
+pub(super) async fn grant<B: Backend>(
     backend: &B,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
@@ -38,7 +38,7 @@ pub(super) async fn grant<R: Runtime, B: Backend>(
     }
     let grant = LeaseGrant {
         id: if request.id == 0 {
-            free_id::<R>()
+            free_id()
         } else {
             request.id
         },
@@ -54,8 +54,8 @@ pub(super) async fn grant<R: Runtime, B: Backend>(
 }
 
 /// An id that no lease has, very nearly certainly: positive, as etcd's are.
-pub(super) fn free_id<R: Runtime>() -> i64 {
-    i64::try_from(R::random() >> 1).map_or(1, |id| id.max(1))
+pub(super) fn free_id() -> i64 {
+    i64::try_from(runtime::random() >> 1).map_or(1, |id| id.max(1))
 }
 
 pub(super) async fn revoke<B: Backend>(
@@ -79,9 +79,9 @@ pub(super) async fn revoke<B: Backend>(
 ///
 /// Unlike a watch, the stream does not end when the node hears no leader. A node whose disk stands
 /// still hears none, and can still pass renewals on.
-pub(super) fn keep_alive<R: Runtime, B: Backend>(
+pub(super) fn keep_alive<B: Backend>(
     backend: Arc<B>,
-    requests: Messages<R, LeaseKeepAliveRequest>,
+    requests: Messages<LeaseKeepAliveRequest>,
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
     stream::try_unfold((backend, requests), async |(backend, mut requests)| {
         let Some(request) = requests.next().await? else {

@@ -13,13 +13,12 @@ use super::kv::delete_range;
 use super::queue::Place;
 use crate::proto::etcdserverpb::DeleteRangeRequest;
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use crate::runtime::Runtime;
 
-pub(super) async fn lock<R: Runtime, B: Backend>(
+pub(super) async fn lock<B: Backend>(
     backend: Arc<B>,
     request: LockRequest,
 ) -> Result<LockResponse, Status> {
-    let taking = Place::<R, B>::take(&backend, request.name, request.lease, Bytes::new());
+    let taking = Place::<B>::take(&backend, request.name, request.lease, Bytes::new());
     let (mut place, _) = taking.await?;
     let header = place.wait().await?;
     let key = place.keep().key.clone();

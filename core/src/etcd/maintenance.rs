@@ -25,7 +25,7 @@ pub(super) async fn status<B: Backend>(
 ) -> Result<StatusResponse, Status> {
     let node = backend.status().await?;
     let leader = backend.leader();
-    let mut errors = node.troubles;
+    let mut errors = node.problems;
     if leader.is_none() {
         errors.push(EtcdError::NoLeader.text().to_owned());
     }

@@ -55,7 +55,6 @@ mod watch;
 mod watch_metrics;
 mod watchers;
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +74,6 @@ use crate::etcd_error::EtcdError;
 use crate::etcd_file::STORAGE_VERSION;
 use crate::proto::etcdserverpb::SnapshotRequest;
 use crate::proto::health::HealthCheckRequest;
-use crate::runtime::Runtime;
 use crate::state::validate;
 use crate::transport::{
     Body, Bounds, CLIENT_MESSAGE_BYTES, Connection, Handler, Limits, ProvenUser, Request,
@@ -101,7 +99,7 @@ const BOUNDS: Bounds = Bounds {
     connection: 4 * 1024 * 1024,
     receive: Duration::from_secs(30),
     answers: 64 * 1024 * 1024,
-    patience: Duration::from_secs(3),
+    timeout: Duration::from_secs(3),
     stalled: Duration::from_secs(1),
     unread: Duration::from_secs(10),
 };
@@ -120,17 +118,16 @@ pub(crate) const MAX_REQUESTS: u32 = 16_384;
 const SNAPSHOTS: usize = 4;
 
 /// The services for clients, over one node.
-pub struct ClientApi<R, B> {
+pub struct ClientApi<B> {
     backend: Arc<B>,
     limits: Arc<Limits>,
     snapshots: Arc<Semaphore>,
     watch_budget: WatchBudget,
     metrics: ServiceMetrics,
     gateway: Gateway,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<R: Runtime, B: Backend> ClientApi<R, B> {
+impl<B: Backend> ClientApi<B> {
     /// Creates the services over `backend`.
     pub fn new(backend: Arc<B>) -> Self {
         Self {
@@ -140,7 +137,6 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             watch_budget: WatchBudget::new(),
             metrics: ServiceMetrics::new(),
             gateway: Gateway::new(),
-            runtime: PhantomData,
         }
     }
 
@@ -150,7 +146,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
         connection: &Connection<P>,
         request: Request,
     ) -> http::Response<Body> {
-        let call = self.metrics.calls.begin::<R>(request.uri().path());
+        let call = self.metrics.calls.begin(request.uri().path());
         let response = self.call(connection, request).await;
         match call {
             Some(call) => call.respond(response),
@@ -164,7 +160,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
         connection: &Connection<P>,
         request: Request,
     ) -> http::Response<Body> {
-        match self.gateway.request::<R>(request) {
+        match self.gateway.request(request) {
             Ok((request, method)) => {
                 let response = self.counted(connection, request).await;
                 gateway::respond(response, method).await
@@ -198,7 +194,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             ($right:ident, $call:expr) => {{
                 let backend = admitted!($right);
                 let call = |message| $call(&backend, message);
-                grpc::unary::<R, _, _, _>(request, limits, holding, call).await
+                grpc::unary(request, limits, holding, call).await
             }};
         }
         // As in etcd, a request that is wrong in itself is refused as such, whoever sends it.
@@ -210,16 +206,14 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
                 match admit(&self.backend, &claim, Right::User).await {
                     Ok(backend) => {
                         let call = |message| $call(&backend, message);
-                        grpc::inspected::<R, _, _, _>(request, limits, holding, $inspect, call)
-                            .await
+                        grpc::inspected(request, limits, holding, $inspect, call).await
                     }
                     Err(error) => {
                         let refuse = async |message| {
                             $check(&message).map_err(|rejection| rejected(&rejection))?;
                             Err::<(), _>(error.into())
                         };
-                        grpc::inspected::<R, _, _, _>(request, limits, holding, $inspect, refuse)
-                            .await
+                        grpc::inspected(request, limits, holding, $inspect, refuse).await
                     }
                 }
             };
@@ -234,8 +228,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
                     Ok(backend) => {
                         let backend = Arc::new(backend);
                         let call = async |message| $call(backend, message).await.map_err(uncoded);
-                        grpc::inspected::<R, _, _, _>(request, limits, holding, $inspect, call)
-                            .await
+                        grpc::inspected(request, limits, holding, $inspect, call).await
                     }
                     Err(error) => uncoded(error.into()).into_http(),
                 }
@@ -245,7 +238,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             "/etcdserverpb.KV/Range" => {
                 let admitted = admit(&self.backend, &claim, Right::User).await;
                 let call = |message| kv::range(admitted, message);
-                grpc::long_unary::<R, _, _, _>(request, limits, holding, call).await
+                grpc::long_unary(request, limits, holding, call).await
             }
             "/etcdserverpb.KV/Put" => checked!(validate::put, kv::put),
             "/etcdserverpb.KV/Txn" => checked!(validate::txn, kv::txn, kv::inspect_txn),
@@ -254,46 +247,46 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             "/etcdserverpb.KV/RangeStream" => {
                 let backend = Arc::new(admitted!(User));
                 let call = |message| range_stream::range_stream(backend, message);
-                grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
+                grpc::server_streaming(request, limits, holding, call).await
             }
             "/etcdserverpb.Watch/Watch" => {
                 let backend = Arc::new(admitted!(Watcher));
                 let watchers = Watchers::new(self.watch_budget.clone());
                 let metrics = self.metrics.watches.stream();
-                bidirectional::<R, _, _, _>(request, limits, holding, |requests| {
+                bidirectional(request, limits, holding, |requests| {
                     watch::watch(backend, requests, leader, watchers, metrics)
                 })
             }
-            "/etcdserverpb.Lease/LeaseGrant" => unary!(User, lease::grant::<R, _>),
+            "/etcdserverpb.Lease/LeaseGrant" => unary!(User, lease::grant),
             "/etcdserverpb.Lease/LeaseRevoke" => unary!(User, lease::revoke),
             "/etcdserverpb.Lease/LeaseKeepAlive" => {
                 let backend = Arc::new(admitted!(User));
-                bidirectional::<R, _, _, _>(request, limits, holding, |requests| {
+                bidirectional(request, limits, holding, |requests| {
                     lease::keep_alive(backend, requests)
                 })
             }
             "/etcdserverpb.Lease/LeaseTimeToLive" => unary!(User, lease::time_to_live),
             "/etcdserverpb.Lease/LeaseLeases" => unary!(User, lease::leases),
-            "/v3lockpb.Lock/Lock" => recipe!(lock::lock::<R, _>, queue::check_brief),
+            "/v3lockpb.Lock/Lock" => recipe!(lock::lock, queue::check_brief),
             "/v3lockpb.Lock/Unlock" => recipe!(lock::unlock),
             "/v3electionpb.Election/Campaign" => {
-                recipe!(election::campaign::<R, _>, queue::check_brief)
+                recipe!(election::campaign, queue::check_brief)
             }
             "/v3electionpb.Election/Proclaim" => recipe!(election::proclaim),
             "/v3electionpb.Election/Leader" => recipe!(election::leader),
             "/v3electionpb.Election/Observe" => {
                 let backend = Arc::new(admitted!(User));
                 let call = async move |message| election::observe(backend, &message);
-                grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
+                grpc::server_streaming(request, limits, holding, call).await
             }
             "/v3electionpb.Election/Resign" => recipe!(election::resign),
             "/grpc.health.v1.Health/Check" => unary!(Anyone, health::check),
             "/grpc.health.v1.Health/Watch" => {
                 let backend = Arc::new(admitted!(Anyone));
                 let call = async move |message: HealthCheckRequest| {
-                    Ok(health::watch::<R, _>(backend, &message.service))
+                    Ok(health::watch(backend, &message.service))
                 };
-                grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
+                grpc::server_streaming(request, limits, holding, call).await
             }
             "/etcdserverpb.Maintenance/Status" => unary!(User, maintenance::status),
             "/etcdserverpb.Maintenance/Alarm" => unary!(User, maintenance::alarm),
@@ -308,9 +301,8 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
                 let Ok(slot) = slot else {
                     return tonic::Status::from(EtcdError::TooManyRequests).into_http();
                 };
-                let call =
-                    async move |_: SnapshotRequest| snapshot::snapshot::<R, _>(backend, slot).await;
-                grpc::server_streaming::<R, _, _, _, _>(request, limits, holding, call).await
+                let call = async move |_: SnapshotRequest| snapshot::snapshot(backend, slot).await;
+                grpc::server_streaming(request, limits, holding, call).await
             }
             "/etcdserverpb.Cluster/MemberList" => unary!(User, cluster::member_list),
             "/etcdserverpb.Cluster/MemberAdd" => unary!(Root, cluster::member_add),
@@ -321,12 +313,12 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
             "/etcdserverpb.Auth/Authenticate" => unary!(Anyone, auth::authenticate),
             "/etcdserverpb.Auth/AuthEnable" => unary!(Root, auth::enable),
             "/etcdserverpb.Auth/AuthDisable" => unary!(Root, auth::disable),
-            "/etcdserverpb.Auth/UserAdd" => unary!(Root, auth::user_add::<R, _>),
+            "/etcdserverpb.Auth/UserAdd" => unary!(Root, auth::user_add),
             "/etcdserverpb.Auth/UserGet" => unary!(User, auth::user_get),
             "/etcdserverpb.Auth/UserList" => unary!(Root, auth::user_list),
             "/etcdserverpb.Auth/UserDelete" => unary!(Root, auth::user_delete),
             "/etcdserverpb.Auth/UserChangePassword" => {
-                unary!(Root, auth::user_change_password::<R, _>)
+                unary!(Root, auth::user_change_password)
             }
             "/etcdserverpb.Auth/UserGrantRole" => unary!(Root, auth::user_grant_role),
             "/etcdserverpb.Auth/UserRevokeRole" => unary!(Root, auth::user_revoke_role),
@@ -343,7 +335,7 @@ impl<R: Runtime, B: Backend> ClientApi<R, B> {
     }
 }
 
-impl<R: Runtime, B: Backend, P: ProvenUser> Handler<P> for ClientApi<R, B> {
+impl<B: Backend, P: ProvenUser> Handler<P> for ClientApi<B> {
     async fn handle(
         self: Arc<Self>,
         connection: Arc<Connection<P>>,
@@ -356,7 +348,7 @@ impl<R: Runtime, B: Backend, P: ProvenUser> Handler<P> for ClientApi<R, B> {
             Some(Endpoint::Page) => {
                 let (head, _body) = request.into_parts();
                 let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
-                pages::serve::<R, B>(&self.backend, &head.method, path, query).await
+                pages::serve::<B>(&self.backend, &head.method, path, query).await
             }
             Some(Endpoint::Metrics) => {
                 let (head, _body) = request.into_parts();

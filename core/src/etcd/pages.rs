@@ -10,12 +10,12 @@ use super::{ETCD_CLUSTER_VERSION, ETCD_STORAGE_VERSION, ETCD_VERSION};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Exposition;
 use crate::proto::etcdserverpb::{AlarmType, RangeRequest};
-use crate::runtime::{Runtime, timeout};
+use crate::runtime;
 use crate::state::Total;
 use crate::transport::Body;
 
 /// The longest time that a probe waits for a quorum.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether there is a page at this path.
 pub(super) fn serves(path: &str) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn not_found() -> Response<Body> {
 }
 
 /// Answers the request for a page that this file [`serves`].
-pub(super) async fn serve<R: Runtime, B: Backend>(
+pub(super) async fn serve<B: Backend>(
     backend: &B,
     method: &Method,
     path: &str,
@@ -39,10 +39,10 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     }
     match path {
         "/version" => version(),
-        "/health" => health::<R, B>(backend, query).await,
-        "/livez" => report::<R, B>(backend, LIVE, query).await,
-        "/readyz" => report::<R, B>(backend, READY, query).await,
-        _ => report::<R, B>(backend, named(path).as_slice(), query).await,
+        "/health" => health::<B>(backend, query).await,
+        "/livez" => report::<B>(backend, LIVE, query).await,
+        "/readyz" => report::<B>(backend, READY, query).await,
+        _ => report::<B>(backend, named(path).as_slice(), query).await,
     }
 }
 
@@ -88,7 +88,7 @@ impl Check {
         }
     }
 
-    async fn run<R: Runtime, B: Backend>(self, backend: &B) -> Result<(), String> {
+    async fn run<B: Backend>(self, backend: &B) -> Result<(), String> {
         match self {
             Self::DataCorruption => match alarm(backend, AlarmType::Corrupt) {
                 None => Ok(()),
@@ -96,7 +96,7 @@ impl Check {
             },
             Self::SerializableRead => read(backend).await,
             Self::LinearizableRead => {
-                barrier::<R, B>(backend).await?;
+                barrier::<B>(backend).await?;
                 read(backend).await
             }
             Self::NonLearner => match backend.status().await {
@@ -119,18 +119,14 @@ fn named(path: &str) -> Option<Check> {
 }
 
 /// Runs the checks that are not excluded. Lists their results if asked, or if one failed.
-async fn report<R: Runtime, B: Backend>(
-    backend: &B,
-    checks: &[Check],
-    query: &str,
-) -> Response<Body> {
+async fn report<B: Backend>(backend: &B, checks: &[Check], query: &str) -> Response<Body> {
     let mut lines = String::new();
     let mut status = StatusCode::OK;
     for check in checks
         .iter()
         .filter(|check| !has(query, "exclude", check.name()))
     {
-        match check.run::<R, B>(backend).await {
+        match check.run::<B>(backend).await {
             Ok(()) => lines += &format!("[+]{} ok\n", check.name()),
             Err(reason) => {
                 status = StatusCode::SERVICE_UNAVAILABLE;
@@ -147,9 +143,9 @@ async fn report<R: Runtime, B: Backend>(
 }
 
 /// The older page: one result for all checks, as JSON.
-async fn health<R: Runtime, B: Backend>(backend: &B, query: &str) -> Response<Body> {
+async fn health<B: Backend>(backend: &B, query: &str) -> Response<Body> {
     // etcd calls this JSON plain text.
-    match unwell::<R, B>(backend, query).await {
+    match unwell::<B>(backend, query).await {
         Ok(()) => text(
             StatusCode::OK,
             object(&[("health", "true"), ("reason", "")]),
@@ -161,7 +157,7 @@ async fn health<R: Runtime, B: Backend>(backend: &B, query: &str) -> Response<Bo
     }
 }
 
-async fn unwell<R: Runtime, B: Backend>(backend: &B, query: &str) -> Result<(), String> {
+async fn unwell<B: Backend>(backend: &B, query: &str) -> Result<(), String> {
     for kind in [AlarmType::Nospace, AlarmType::Corrupt] {
         if !has(query, "exclude", kind.as_str_name()) && alarm(backend, kind).is_some() {
             return Err(format!("ALARM {}", kind.as_str_name()));
@@ -171,7 +167,7 @@ async fn unwell<R: Runtime, B: Backend>(backend: &B, query: &str) -> Result<(), 
         if backend.leader().is_none() {
             return Err("RAFT NO LEADER".to_owned());
         }
-        barrier::<R, B>(backend)
+        barrier::<B>(backend)
             .await
             .map_err(|error| format!("RANGE ERROR:{error}"))?;
     }
@@ -190,8 +186,8 @@ fn version() -> Response<Body> {
     page(StatusCode::OK, kind, object(&versions))
 }
 
-async fn barrier<R: Runtime, B: Backend>(backend: &B) -> Result<(), String> {
-    match timeout::<R, _>(PATIENCE, backend.read_barrier()).await {
+async fn barrier<B: Backend>(backend: &B) -> Result<(), String> {
+    match runtime::timeout(TIMEOUT, backend.read_barrier()).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) => Err(EtcdError::from(error).to_string()),
         Err(_elapsed) => Err(EtcdError::Timeout.to_string()),

@@ -4,7 +4,6 @@
 //! owner. When the owner deletes its key, or its lease expires, the next one is the oldest. Clients
 //! of etcd build the same queue by themselves, so both kinds of clients can wait in one.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
 use crate::proto::store::{LeaseGrant, command::Body};
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::{Subscription, Total};
 use crate::transport::UNCOUNTED_BYTES;
 
@@ -42,7 +41,7 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// A place in the queue. Dropped before [`Place::keep`], it is given up, because its client no
 /// longer waits.
-pub(super) struct Place<R: Runtime, B: Backend> {
+pub(super) struct Place<B: Backend> {
     backend: Arc<B>,
     name: Bytes,
     /// The caller's key.
@@ -58,7 +57,6 @@ pub(super) struct Place<R: Runtime, B: Backend> {
     /// Whether nobody was before the caller when it took the place.
     is_first: bool,
     is_kept: bool,
-    runtime: PhantomData<fn() -> R>,
 }
 
 /// Rejects large requests: a call that waits for its turn would keep others out of the memory for
@@ -179,7 +177,7 @@ pub(super) async fn next_event<B: Backend>(
     Ok(None)
 }
 
-impl<R: Runtime, B: Backend> Place<R, B> {
+impl<B: Backend> Place<B> {
     /// Takes a place below `name`, or returns to the one that this lease has already. Returns the
     /// place and the value of its key.
     pub(super) async fn take(
@@ -189,7 +187,7 @@ impl<R: Runtime, B: Backend> Place<R, B> {
         value: Bytes,
     ) -> Result<(Self, Bytes), Status> {
         let lease = match lease {
-            0 => own_lease::<R, _>(backend.as_ref()).await?,
+            0 => own_lease(backend.as_ref()).await?,
             lease => lease,
         };
         let key: Bytes = [&name[..], format!("/{lease:x}").as_bytes()]
@@ -241,7 +239,6 @@ impl<R: Runtime, B: Backend> Place<R, B> {
             header: answer.header,
             is_first,
             is_kept: false,
-            runtime: PhantomData,
         };
         Ok((place, value))
     }
@@ -295,7 +292,7 @@ impl<R: Runtime, B: Backend> Place<R, B> {
     }
 }
 
-impl<R: Runtime, B: Backend> Drop for Place<R, B> {
+impl<B: Backend> Drop for Place<B> {
     fn drop(&mut self) {
         if self.is_kept {
             return;
@@ -315,20 +312,20 @@ impl<R: Runtime, B: Backend> Drop for Place<R, B> {
             success: vec![operation(Request::RequestDeleteRange(delete))],
             failure: Vec::new(),
         };
-        drop(R::spawn(async move {
+        drop(runtime::spawn(async move {
             // After the last attempt the lease ends the place.
             for _ in 0..ATTEMPTS {
                 if txn(backend.as_ref(), request.clone()).await.is_ok() {
                     return;
                 }
-                R::sleep(PAUSE).await;
+                runtime::sleep(PAUSE).await;
             }
         }));
     }
 }
 
-async fn own_lease<R: Runtime, B: Backend>(backend: &B) -> Result<i64, Status> {
-    let id = super::lease::free_id::<R>();
+async fn own_lease<B: Backend>(backend: &B) -> Result<i64, Status> {
+    let id = super::lease::free_id();
     let grant = LeaseGrant {
         id,
         ttl_seconds: OWN_LEASE,

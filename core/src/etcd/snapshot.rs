@@ -19,17 +19,17 @@ use super::backend::Backend;
 use super::convert::read_failed;
 use crate::etcd_file::Export;
 use crate::proto::etcdserverpb::SnapshotResponse;
-use crate::runtime::{Runtime, timeout};
+use crate::runtime;
 
 /// How long a client may take nothing.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Most bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Any node answers from its own state, also when the cluster has no quorum.
 /// `slot` counts the stream among those that are open.
-pub(super) async fn snapshot<R: Runtime, B: Backend>(
+pub(super) async fn snapshot<B: Backend>(
     backend: Arc<B>,
     slot: OwnedSemaphorePermit,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static, Status> {
@@ -41,21 +41,18 @@ pub(super) async fn snapshot<R: Runtime, B: Backend>(
         sent: 0,
         _slot: slot,
     };
-    Ok(while_read::<R, _>(stream::try_unfold(
-        sending,
-        Sending::next,
-    )))
+    Ok(while_read(stream::try_unfold(sending, Sending::next)))
 }
 
-/// Passes `messages` on, and drops them when the client has taken none for [`PATIENCE`]. That needs
+/// Passes `messages` on, and drops them when the client has taken none for [`TIMEOUT`]. That needs
 /// a task, because HTTP/2 does not poll a response that it cannot send.
-fn while_read<R: Runtime, T: Send + 'static>(
+fn while_read<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
     let (sender, receiver) = mpsc::channel(1);
-    drop(R::spawn(async move {
+    drop(runtime::spawn(async move {
         let mut messages = pin!(messages);
-        while let Ok(Ok(room)) = timeout::<R, _>(PATIENCE, sender.reserve()).await {
+        while let Ok(Ok(room)) = runtime::timeout(TIMEOUT, sender.reserve()).await {
             let next = messages.try_next().await;
             let is_last = !matches!(next, Ok(Some(_)));
             room.send(next);
@@ -110,19 +107,18 @@ impl<B: Backend> Sending<B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::tokio::TokioRuntime;
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_is_served_and_one_that_stops_reading_holds_nothing() {
         let view = Arc::new(());
         let held = Arc::downgrade(&view);
         let endless = stream::try_unfold(view, async |view| Ok(Some(((), view))));
-        let mut messages = pin!(while_read::<TokioRuntime, _>(endless));
+        let mut messages = pin!(while_read(endless));
         for _ in 0..10 {
-            TokioRuntime::sleep(PATIENCE / 2).await;
+            runtime::sleep(TIMEOUT / 2).await;
             assert_eq!(messages.try_next().await.unwrap(), Some(()));
         }
-        TokioRuntime::sleep(PATIENCE * 2).await;
+        runtime::sleep(TIMEOUT * 2).await;
         assert_eq!(held.strong_count(), 0);
         let end = messages.try_collect::<Vec<()>>().await.unwrap_err();
         assert_eq!(end.code(), tonic::Code::DeadlineExceeded);

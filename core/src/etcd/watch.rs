@@ -11,7 +11,6 @@
 //! The client's right to read the keys of a watcher is checked when the watcher is created, and
 //! again whenever users or roles have changed, before anything more is sent.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ use super::watchers::{Delivery, Watchers};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::{Auth, Subscription};
 use crate::transport::{Fragmented, Messages};
 
@@ -37,9 +36,9 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The default of `--watch-progress-notify-interval` of etcd.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 
-pub(super) fn watch<R: Runtime, B: Backend>(
+pub(super) fn watch<B: Backend>(
     backend: Arc<B>,
-    requests: Messages<R, WatchRequest>,
+    requests: Messages<WatchRequest>,
     leader: Leader,
     watchers: Watchers,
     metrics: StreamMetrics,
@@ -64,12 +63,12 @@ pub(super) fn watch<R: Runtime, B: Backend>(
     })
 }
 
-struct WatchStream<R: Runtime, B> {
+struct WatchStream<B> {
     backend: Arc<B>,
     /// The users and roles by which the watchers were last checked.
     checked: Arc<Auth>,
     /// `None` when the client has sent its last request.
-    requests: Option<Messages<R, WatchRequest>>,
+    requests: Option<Messages<WatchRequest>>,
     leader: Leader,
     /// `None` before the first watcher: then nothing has to be collected.
     subscription: Option<Subscription>,
@@ -79,11 +78,11 @@ struct WatchStream<R: Runtime, B> {
     history_is_next: bool,
     /// The newest revision when the client last asked for progress.
     asked_at: Option<Revision>,
-    notification: Option<Pin<Box<R::Sleep>>>,
+    notification: Option<runtime::Sleep>,
     metrics: StreamMetrics,
 }
 
-impl<R: Runtime, B: Backend> WatchStream<R, B> {
+impl<B: Backend> WatchStream<B> {
     async fn next(&mut self) -> Result<Option<Fragmented<WatchResponse>>, Status> {
         loop {
             self.check_rights();
@@ -227,8 +226,8 @@ impl<R: Runtime, B: Backend> WatchStream<R, B> {
     async fn wait(&mut self) -> Result<(), Status> {
         if self.notification.is_none() && self.watchers.want_notifications() {
             let tenth = NOTIFY_INTERVAL / 10;
-            let jitter = tenth.mul_f64((R::random() % 1000) as f64 / 1000.0);
-            self.notification = Some(Box::pin(R::sleep(NOTIFY_INTERVAL + jitter)));
+            let jitter = tenth.mul_f64((runtime::random() % 1000) as f64 / 1000.0);
+            self.notification = Some(runtime::sleep(NOTIFY_INTERVAL + jitter));
         }
         let Self {
             backend,

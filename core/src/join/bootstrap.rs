@@ -6,7 +6,7 @@ use super::joiner::Membership;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::view::MemberView;
 use crate::proto::store::Member;
-use crate::runtime::{Runtime, WallTime};
+use crate::runtime::{self, WallTime};
 use crate::tls::peer::stored_hash;
 use crate::tls::{Authority, NodeSubject, PrivateKey, Serial, TlsError};
 
@@ -23,17 +23,13 @@ pub struct Founded {
 
 /// Makes keys and certificates for a cluster and its first node. The certificate says "admitted at
 /// index 0": every view has applied that.
-pub fn found<R: Runtime>(
-    cluster: ClusterId,
-    epoch: Epoch,
-    member: Member,
-) -> Result<Founded, TlsError> {
-    let now = R::wall();
-    let authority = Authority::create(cluster, key::<R>(), serial::<R>(), now)?;
+pub fn found(cluster: ClusterId, epoch: Epoch, member: Member) -> Result<Founded, TlsError> {
+    let now = runtime::wall();
+    let authority = Authority::create(cluster, key(), serial(), now)?;
     let node = NodeId(member.id);
-    let key = key::<R>();
+    let key = key();
     let subject = NodeSubject::of_member(&member, epoch, LogIndex(0));
-    let certificate = authority.issue_node(&subject, key.public(), serial::<R>(), now)?;
+    let certificate = authority.issue_node(&subject, key.public(), serial(), now)?;
     let member = Member {
         key_hash: stored_hash(key.public().hash()),
         ..member
@@ -53,29 +49,27 @@ pub fn found<R: Runtime>(
 }
 
 /// Signs for a node that the leader has just admitted, or that renews.
-pub fn sign<R: Runtime>(
+pub fn sign(
     authority: &Authority,
     subject: &NodeSubject,
     key: crate::tls::PublicKey,
 ) -> Result<Vec<u8>, TlsError> {
-    let now: WallTime = R::wall();
-    Ok(authority
-        .issue_node(subject, key, serial::<R>(), now)?
-        .to_vec())
+    let now: WallTime = runtime::wall();
+    Ok(authority.issue_node(subject, key, serial(), now)?.to_vec())
 }
 
 /// A random key.
 #[must_use]
-pub fn key<R: Runtime>() -> PrivateKey {
+pub fn key() -> PrivateKey {
     let mut seed = Zeroizing::new([0; 32]);
-    R::secret(&mut *seed);
+    runtime::secret(&mut *seed);
     PrivateKey::from_seed(*seed)
 }
 
 /// A random serial number.
 #[must_use]
-pub fn serial<R: Runtime>() -> Serial {
+pub fn serial() -> Serial {
     let mut bytes = [0; 16];
-    R::secret(&mut bytes);
+    runtime::secret(&mut bytes);
     Serial::from_secret(bytes)
 }

@@ -1,5 +1,5 @@
 //! Carries the joiner's effects out: one connection at a time, and nothing after the operator's
-//! patience is over.
+//! timeout is over.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -16,7 +16,7 @@ use crate::membership::address::Address;
 use crate::membership::view::MemberView;
 use crate::proto::join::join_client::JoinClient;
 use crate::proto::join::{HelloReply, HelloRequest, SubmitRequest};
-use crate::runtime::{Instant, Runtime, timeout};
+use crate::runtime::{self, Instant, Stream};
 use crate::tls::handshake::{Exporter, connect_as_stranger, explain};
 use crate::tls::name::public_key;
 use crate::tls::{KeyHash, PeerIdentity};
@@ -42,18 +42,18 @@ pub enum JoinError {
 /// or when it has succeeded already, it goes on from there.
 ///
 /// # Errors
-/// When the cluster refuses, no leader decides within `patience`, or the disk fails.
-pub async fn join<R: Runtime>(
+/// When the cluster refuses, no leader decides within `timeout`, or the disk fails.
+pub async fn join(
     line: JoinLine,
     wish: Wish,
-    files: &IdentityFiles<R::Disk>,
-    patience: Duration,
+    files: &IdentityFiles,
+    timeout: Duration,
 ) -> Result<NodeId, JoinError> {
-    let mut driver = Driver::<'_, R> {
+    let mut driver = Driver::<'_> {
         joiner: Joiner::new(line.clone(), wish),
         line,
         files,
-        deadline: R::now() + patience,
+        deadline: runtime::now() + timeout,
         client: None,
     };
     driver.run().await
@@ -71,14 +71,14 @@ pub enum Expulsion {
 /// Asks the members of a cluster whether `node` still belongs to it. Members refuse connections of
 /// a removed node, so it asks without its certificate. `None` when no member says that it was
 /// removed.
-pub async fn expulsion<R: Runtime>(view: &MemberView, node: NodeId) -> Option<Expulsion> {
+pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
     let pins = pins(view);
     for (member, address) in view.peer_addresses() {
         // An operator acts on the answer, so a worker has no say.
         if view.members[&member].spare_only {
             continue;
         }
-        match greet::<R>(&[address], view.cluster, &pins, node).await {
+        match greet(&[address], view.cluster, &pins, node).await {
             // A recovery removes the lost members too.
             Some(hello) if hello.epoch > view.epoch.0 => {
                 return Some(Expulsion::Recovered(Epoch(hello.epoch)));
@@ -91,9 +91,9 @@ pub async fn expulsion<R: Runtime>(view: &MemberView, node: NodeId) -> Option<Ex
 }
 
 /// Whether a member of the cluster answers at one of these addresses.
-pub async fn is_answered<R: Runtime>(view: &MemberView, addresses: &[String]) -> bool {
+pub async fn is_answered(view: &MemberView, addresses: &[String]) -> bool {
     let pins = pins(view);
-    let answer = greet::<R>(addresses, view.cluster, &pins, NodeId(0));
+    let answer = greet(addresses, view.cluster, &pins, NodeId(0));
     answer.await.is_some()
 }
 
@@ -105,60 +105,60 @@ fn pins(view: &MemberView) -> Vec<KeyHash> {
 
 /// Whether the members that a line names say that a node is none of them any more: it was removed,
 /// or the cluster has a newer epoch than the node. `false` when no member answers.
-pub async fn is_given_up<R: Runtime>(line: &JoinLine, identity: &PeerIdentity) -> bool {
+pub async fn is_given_up(line: &JoinLine, identity: &PeerIdentity) -> bool {
     let addresses: Vec<_> = line.addresses.iter().map(ToString::to_string).collect();
-    let hello = greet::<R>(&addresses, line.cluster, &line.pins, identity.node).await;
+    let hello = greet(&addresses, line.cluster, &line.pins, identity.node).await;
     hello.is_some_and(|hello| hello.removed || hello.epoch > identity.epoch.0)
 }
 
 /// Says hello as a stranger and returns the reply of the first member that answers.
-async fn greet<R: Runtime>(
+async fn greet(
     addresses: &[String],
     cluster: ClusterId,
     pins: &[KeyHash],
     node: NodeId,
 ) -> Option<HelloReply> {
     for address in addresses {
-        let dialled = connect_as_stranger::<R>(address, cluster, pins.to_vec());
-        let Ok(Ok((stream, _))) = timeout::<R, _>(CONNECT, dialled).await else {
+        let dialled = connect_as_stranger(address, cluster, pins.to_vec());
+        let Ok(Ok((stream, _))) = runtime::timeout(CONNECT, dialled).await else {
             continue;
         };
         let mut request = tonic::Request::new(HelloRequest {
             cluster: cluster.0,
             node: node.0,
-            wall_ms: R::wall().millis(),
+            wall_ms: runtime::wall().millis(),
         });
         request.set_timeout(CONNECT);
-        if let Ok(hello) = client::<R>(stream).hello(request).await {
+        if let Ok(hello) = client(stream).hello(request).await {
             return Some(hello.into_inner());
         }
     }
     None
 }
 
-type Client<R> = JoinClient<Channel<R>>;
+type Client = JoinClient<Channel>;
 
-fn client<R: Runtime>(stream: TlsStream<R::Stream>) -> Client<R> {
+fn client(stream: TlsStream<Box<dyn Stream>>) -> Client {
     let options = ChannelOptions {
         connect_timeout: CONNECT,
         call_timeout: CALL,
         keepalive_interval: CONNECT,
         keepalive_timeout: CONNECT,
-        rest_min: CONNECT,
-        rest_max: CONNECT,
+        backoff_min: CONNECT,
+        backoff_max: CONNECT,
     };
     JoinClient::new(Channel::new(OneStream(Mutex::new(Some(stream))), options))
 }
 
-struct Driver<'a, R: Runtime> {
+struct Driver<'a> {
     line: JoinLine,
     joiner: Joiner,
-    files: &'a IdentityFiles<R::Disk>,
+    files: &'a IdentityFiles,
     deadline: Instant,
-    client: Option<Client<R>>,
+    client: Option<Client>,
 }
 
-impl<R: Runtime> Driver<'_, R> {
+impl Driver<'_> {
     async fn run(&mut self) -> Result<NodeId, JoinError> {
         let mut input = Input::Started(self.files.found()?);
         loop {
@@ -171,20 +171,20 @@ impl<R: Runtime> Driver<'_, R> {
                 }
             }
             input = match next {
-                Some(next) if R::now() < self.deadline => next,
+                Some(next) if runtime::now() < self.deadline => next,
                 // After the deadline, a finished disk write or an answer is still used.
                 Some(next @ (Input::Durable | Input::Answered { .. })) => next,
                 Some(Input::Broken { reason }) => Input::TimeIsUp {
-                    trouble: Some(reason),
+                    problem: Some(reason),
                 },
-                _ => Input::TimeIsUp { trouble: None },
+                _ => Input::TimeIsUp { problem: None },
             };
         }
     }
 
     async fn act(&mut self, effect: Effect) -> io::Result<Option<Input>> {
         Ok(match effect {
-            Effect::Draw => Some(draw::<R>()),
+            Effect::Draw => Some(draw()),
             Effect::Save(attempt) => {
                 self.files.save(&attempt)?;
                 Some(Input::Durable)
@@ -193,7 +193,7 @@ impl<R: Runtime> Driver<'_, R> {
             Effect::SendHello => Some(self.hello().await),
             Effect::Submit(request) => Some(self.submit(*request).await),
             Effect::Rest(span) => {
-                R::sleep(span.min(self.deadline.since(R::now()))).await;
+                runtime::sleep(span.min(self.deadline.since(runtime::now()))).await;
                 Some(Input::Rested)
             }
             Effect::Store(membership) => {
@@ -210,10 +210,10 @@ impl<R: Runtime> Driver<'_, R> {
 
     async fn connect(&mut self, address: &Address) -> Input {
         self.client = None;
-        let patience = CONNECT.min(self.deadline.since(R::now()));
+        let timeout = CONNECT.min(self.deadline.since(runtime::now()));
         let dialled =
-            connect_as_stranger::<R>(address.as_str(), self.line.cluster, self.line.pins.clone());
-        match timeout::<R, _>(patience, dialled).await {
+            connect_as_stranger(address.as_str(), self.line.cluster, self.line.pins.clone());
+        match runtime::timeout(timeout, dialled).await {
             Ok(Ok((stream, exporter))) => self.connected(stream, exporter),
             Ok(Err(error)) => Input::Broken {
                 reason: explain(&error),
@@ -224,8 +224,8 @@ impl<R: Runtime> Driver<'_, R> {
         }
     }
 
-    fn connected(&mut self, stream: TlsStream<R::Stream>, exporter: Exporter) -> Input {
-        self.client = Some(client::<R>(stream));
+    fn connected(&mut self, stream: TlsStream<Box<dyn Stream>>, exporter: Exporter) -> Input {
+        self.client = Some(client(stream));
         Input::Connected { exporter }
     }
 
@@ -233,14 +233,14 @@ impl<R: Runtime> Driver<'_, R> {
         let request = self.in_time(HelloRequest {
             cluster: self.line.cluster.0,
             node: 0,
-            wall_ms: R::wall().millis(),
+            wall_ms: runtime::wall().millis(),
         });
         match self.client.as_mut() {
             None => lost(),
             Some(client) => match client.hello(request).await {
                 Ok(hello) => Input::Hello {
                     hello: hello.into_inner(),
-                    now: R::wall(),
+                    now: runtime::wall(),
                 },
                 Err(status) => Input::Broken {
                     reason: status.message().to_owned(),
@@ -256,7 +256,7 @@ impl<R: Runtime> Driver<'_, R> {
             Some(client) => match client.submit(request).await {
                 Ok(reply) => Input::Answered {
                     reply: reply.into_inner(),
-                    now: R::wall(),
+                    now: runtime::wall(),
                 },
                 Err(status) => Input::Broken {
                     reason: status.message().to_owned(),
@@ -267,7 +267,7 @@ impl<R: Runtime> Driver<'_, R> {
 
     fn in_time<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        request.set_timeout(CALL.min(self.deadline.since(R::now())));
+        request.set_timeout(CALL.min(self.deadline.since(runtime::now())));
         request
     }
 }
@@ -278,12 +278,12 @@ fn lost() -> Input {
     }
 }
 
-fn draw<R: Runtime>() -> Input {
+fn draw() -> Input {
     let mut seed = Zeroizing::new([0; 32]);
-    R::secret(&mut *seed);
+    runtime::secret(&mut *seed);
     let mut bytes = [0; 8];
     loop {
-        R::secret(&mut bytes);
+        runtime::secret(&mut bytes);
         // Zero means "no node" everywhere.
         if bytes != [0; 8] {
             return Input::Drawn {
@@ -297,7 +297,7 @@ fn draw<R: Runtime>() -> Input {
 /// One connection and never another: a proof is bound to the connection that it was made for.
 struct OneStream<S>(Mutex<Option<S>>);
 
-impl<S: crate::runtime::Stream> Dial for OneStream<S> {
+impl<S: Stream> Dial for OneStream<S> {
     type Stream = S;
 
     async fn dial(&self) -> io::Result<S> {

@@ -12,6 +12,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
@@ -29,8 +30,8 @@ use crate::tls::{Authority, PeerIdentity, PrivateKey, name};
 
 /// The files of a node's identity, in its data directory.
 #[derive(Clone, Debug)]
-pub struct IdentityFiles<D> {
-    disk: D,
+pub struct IdentityFiles {
+    disk: Arc<dyn Disk>,
     directory: PathBuf,
 }
 
@@ -90,10 +91,10 @@ pub struct IdentityParts {
     pub authority: Option<CertificateDer<'static>>,
 }
 
-impl<D: Disk> IdentityFiles<D> {
+impl IdentityFiles {
     /// The files below `directory`.
     #[must_use]
-    pub fn new(disk: D, directory: &Path) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, directory: &Path) -> Self {
         Self {
             disk,
             directory: directory.to_owned(),

@@ -140,10 +140,10 @@ pub enum Input {
     },
     /// The rest is over.
     Rested,
-    /// The operator's patience is.
+    /// The operator's timeout is.
     TimeIsUp {
         /// The last error, if it was not reported yet.
-        trouble: Option<String>,
+        problem: Option<String>,
     },
 }
 
@@ -213,7 +213,7 @@ pub enum JoinFailure {
     /// No member could be reached, or none decided, in time.
     #[error("no member could be reached in time:{}", list(attempts))]
     OutOfTime {
-        /// The last trouble with each address.
+        /// The last problem with each address.
         attempts: Vec<(Address, String)>,
     },
 }
@@ -234,7 +234,7 @@ enum State {
     Connecting,
     Greeting,
     Asking,
-    Resting,
+    BackingOff,
     Storing,
     Ended,
 }
@@ -252,7 +252,7 @@ pub struct Joiner {
     position: usize,
     rest: Duration,
     exporter: Exporter,
-    troubles: Vec<(Address, String)>,
+    problems: Vec<(Address, String)>,
 }
 
 impl Joiner {
@@ -269,7 +269,7 @@ impl Joiner {
             position: 0,
             rest: FIRST_REST,
             exporter: [0; 32],
-            troubles: Vec::new(),
+            problems: Vec::new(),
         }
     }
 
@@ -277,7 +277,7 @@ impl Joiner {
     pub fn step(&mut self, input: Input) -> Vec<Effect> {
         match (self.state, input) {
             (State::Ended, _) => Vec::new(),
-            (_, Input::TimeIsUp { trouble }) => self.out_of_time(trouble),
+            (_, Input::TimeIsUp { problem }) => self.out_of_time(problem),
             (State::New, Input::Started(found)) => self.begin(found),
             (State::Drawing, Input::Drawn { node, seed }) => {
                 let attempt = Attempt {
@@ -288,7 +288,7 @@ impl Joiner {
                 self.attempt = Some(attempt.clone());
                 self.enter(State::Saving, Effect::Save(attempt))
             }
-            (State::Saving, Input::Durable) | (State::Resting, Input::Rested) => self.connect(),
+            (State::Saving, Input::Durable) | (State::BackingOff, Input::Rested) => self.connect(),
             (State::Connecting, Input::Connected { exporter }) => {
                 self.exporter = exporter;
                 self.enter(State::Greeting, Effect::SendHello)
@@ -485,38 +485,38 @@ impl Joiner {
     }
 
     fn ask_later(&mut self, reason: String, pause: Duration) -> Vec<Effect> {
-        self.trouble(reason);
+        self.problem(reason);
         self.position += 1;
-        self.enter(State::Resting, Effect::Rest(pause))
+        self.enter(State::BackingOff, Effect::Rest(pause))
     }
 
     fn next_address(&mut self, reason: String) -> Vec<Effect> {
-        self.trouble(reason);
+        self.problem(reason);
         self.position += 1;
         if !self.position.is_multiple_of(self.line.addresses.len()) {
             return self.connect();
         }
         let rest = self.rest;
         self.rest = (self.rest * 2).min(LONGEST_REST);
-        self.enter(State::Resting, Effect::Rest(rest))
+        self.enter(State::BackingOff, Effect::Rest(rest))
     }
 
-    fn trouble(&mut self, reason: String) {
+    fn problem(&mut self, reason: String) {
         let address = self.address().clone();
-        self.troubles.retain(|(other, _)| *other != address);
-        self.troubles.push((address, reason));
+        self.problems.retain(|(other, _)| *other != address);
+        self.problems.push((address, reason));
     }
 
-    fn out_of_time(&mut self, trouble: Option<String>) -> Vec<Effect> {
+    fn out_of_time(&mut self, problem: Option<String>) -> Vec<Effect> {
         // The last call was cut short, so an earlier answer of the same member says more.
         let has_answered = self
-            .troubles
+            .problems
             .iter()
             .any(|(other, _)| other == self.address());
-        if let Some(reason) = trouble.filter(|_| !has_answered) {
-            self.trouble(reason);
+        if let Some(reason) = problem.filter(|_| !has_answered) {
+            self.problem(reason);
         }
-        let attempts = std::mem::take(&mut self.troubles);
+        let attempts = std::mem::take(&mut self.problems);
         self.fail(JoinFailure::OutOfTime { attempts })
     }
 

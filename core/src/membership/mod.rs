@@ -17,7 +17,7 @@
 //! | `address.rs` | addresses of nodes |
 //! | `address_book.rs` | addresses of members that moved and are not in the member table yet |
 //!
-//! `node/role_controller.rs` carries the planner's steps out.
+//! `node/members/role_controller.rs` carries the planner's steps out.
 //!
 //! # Safe changes of voters
 //!

@@ -169,7 +169,8 @@ pub struct NodeReport {
     /// The version that it runs.
     pub version: Option<String>,
     /// Why it takes no writes, if so.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
     /// Whether its disk is nearly full.
     pub disk_full: Option<bool>,
     /// The duration of its last sync of the log, in milliseconds. With three voters, a write waits
@@ -353,14 +354,14 @@ impl fmt::Display for Status {
         let usual = self.usual_clock();
         for node in &self.nodes {
             let NodeReport {
-                trouble,
+                problem,
                 sync_ms,
                 clock_ahead_ms,
                 other_aims,
                 ..
             } = &node.report;
-            if let Some(trouble) = trouble {
-                writeln!(f, "  {}: {trouble}", node.name)?;
+            if let Some(problem) = problem {
+                writeln!(f, "  {}: {problem}", node.name)?;
             }
             if let Some(took) = sync_ms.filter(|took| *took > SYNC_LIMIT_MS) {
                 writeln!(f, "  {}: its disk took {took:.0} ms for a sync", node.name)?;

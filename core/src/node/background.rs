@@ -5,26 +5,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::announcer::Announcer;
-use super::certificates::Certificates;
+use super::directory::node_record::RecordFile;
+use super::discovery::announcer::Announcer;
+use super::discovery::known_members::KnownMembers;
+use super::discovery::leader_watch::LeaderWatch;
+use super::guards::quota_guard::QuotaGuard;
+use super::guards::space_guard::SpaceGuard;
 use super::handle::NodeHandle;
-use super::known_members::KnownMembers;
 use super::lasting_failure::LastingFailure;
-use super::leader_watch::LeaderWatch;
-use super::node_record::RecordFile;
-use super::quota_guard::QuotaGuard;
-use super::role_controller::RoleController;
-use super::signing_key::SigningKey;
-use super::space_guard::SpaceGuard;
+use super::members::certificates::Certificates;
+use super::members::role_controller::RoleController;
+use super::members::signing_key::SigningKey;
 use crate::ids::NodeId;
 use crate::proto::store::{self, command::Body};
 use crate::raft::replica::Replica;
-use crate::runtime::Runtime;
+use crate::runtime::{self, Task};
 use crate::storage::disk_space::SpaceLimits;
 
-/// Starts every background task but [`RaftKeeper`](super::raft_keeper::RaftKeeper), whose end is
+/// Starts every background task but [`RaftKeeper`](super::guards::raft_keeper::RaftKeeper), whose end is
 /// the node's.
-pub(super) fn start<R: Runtime>(node: &NodeHandle<R>) -> Vec<R::Task<()>> {
+pub(super) fn start(node: &NodeHandle) -> Vec<Task<()>> {
     let replica = || Arc::clone(&node.context.replica);
     let record = || Arc::clone(&node.context.record);
     let members = || Arc::clone(&node.context.members);
@@ -83,29 +83,29 @@ pub(super) fn start<R: Runtime>(node: &NodeHandle<R>) -> Vec<R::Task<()>> {
         quota,
     });
     let mut tasks = vec![
-        R::spawn(state_watch.run()),
-        R::spawn(space_guard.run()),
-        R::spawn(first_command.run()),
-        R::spawn(sweeper.run()),
-        R::spawn(async move { certificates.run().await }),
-        R::spawn(async move { role.run().await }),
-        R::spawn(leader_watch.run()),
-        R::spawn(announcer.run()),
-        R::spawn(view_watch.run()),
-        R::spawn(role_controller.run()),
-        R::spawn(async move { leases.run().await }),
+        runtime::spawn(state_watch.run()),
+        runtime::spawn(space_guard.run()),
+        runtime::spawn(first_command.run()),
+        runtime::spawn(sweeper.run()),
+        runtime::spawn(async move { certificates.run().await }),
+        runtime::spawn(async move { role.run().await }),
+        runtime::spawn(leader_watch.run()),
+        runtime::spawn(announcer.run()),
+        runtime::spawn(view_watch.run()),
+        runtime::spawn(role_controller.run()),
+        runtime::spawn(async move { leases.run().await }),
     ];
-    tasks.extend(quota_guard.map(|guard| R::spawn(guard.run())));
+    tasks.extend(quota_guard.map(|guard| runtime::spawn(guard.run())));
     tasks
 }
 
 /// Updates the member view whenever an applied command has changed the members.
-struct StateWatch<R: Runtime> {
-    replica: Arc<Replica<R>>,
-    members: Arc<KnownMembers<R>>,
+struct StateWatch {
+    replica: Arc<Replica>,
+    members: Arc<KnownMembers>,
 }
 
-impl<R: Runtime> StateWatch<R> {
+impl StateWatch {
     async fn run(self) {
         loop {
             // Each instance of Raft has a channel of its own, which closes with it.
@@ -115,28 +115,28 @@ impl<R: Runtime> StateWatch<R> {
                     self.learn_change().await;
                 }
             }
-            R::sleep(self.replica.timing().heartbeat()).await;
+            runtime::sleep(self.replica.timing().heartbeat()).await;
         }
     }
 
     /// Reads until the disk can be read, since a change is announced only once.
     async fn learn_change(&self) {
         while self.members.read().is_err() {
-            R::sleep(self.replica.timing().heartbeat() * 10).await;
+            runtime::sleep(self.replica.timing().heartbeat() * 10).await;
         }
     }
 }
 
 /// Follows the member view: a node that does not vote any more deletes the signing key and renews
 /// its certificate, and forgets what spares once acknowledged.
-struct ViewWatch<R: Runtime> {
-    replica: Arc<Replica<R>>,
-    members: Arc<KnownMembers<R>>,
-    signing_key: Arc<SigningKey<R::Disk>>,
-    certificates: Arc<Certificates<R>>,
+struct ViewWatch {
+    replica: Arc<Replica>,
+    members: Arc<KnownMembers>,
+    signing_key: Arc<SigningKey>,
+    certificates: Arc<Certificates>,
 }
 
-impl<R: Runtime> ViewWatch<R> {
+impl ViewWatch {
     async fn run(self) {
         let mut views = self.members.shared().subscribe();
         let mut voted = self.members.votes();
@@ -164,14 +164,14 @@ impl<R: Runtime> ViewWatch<R> {
 }
 
 /// Deletes compacted history a moment after the compaction. Costs nothing while there is none.
-struct HistorySweeper<R: Runtime> {
-    replica: Arc<Replica<R>>,
+struct HistorySweeper {
+    replica: Arc<Replica>,
 }
 
-impl<R: Runtime> HistorySweeper<R> {
+impl HistorySweeper {
     async fn run(self) {
         loop {
-            R::sleep(Duration::from_secs(1)).await;
+            runtime::sleep(Duration::from_secs(1)).await;
             if let Err(error) = self.replica.upkeep().sweep().await {
                 tracing::debug!(%error, "compacted history was not swept");
             }
@@ -183,13 +183,13 @@ impl<R: Runtime> HistorySweeper<R> {
 ///
 /// The first node proposes it until it is applied, so a crash between Raft's own first entry and
 /// this one does no harm. Its content was written to disk before the first start.
-struct FirstCommand<R: Runtime> {
-    replica: Arc<Replica<R>>,
-    record: Arc<RecordFile<R::Disk>>,
-    members: Arc<KnownMembers<R>>,
+struct FirstCommand {
+    replica: Arc<Replica>,
+    record: Arc<RecordFile>,
+    members: Arc<KnownMembers>,
 }
 
-impl<R: Runtime> FirstCommand<R> {
+impl FirstCommand {
     async fn run(self) {
         let mut failure = LastingFailure::default();
         while self.record.holds_log() && matches!(self.members.roster(), Ok(None)) {
@@ -210,7 +210,7 @@ impl<R: Runtime> FirstCommand<R> {
                     epoch: me.epoch.0,
                     first: Some(first.clone()),
                     trusted_cas: trusted.collect(),
-                    at_ms: R::wall().millis(),
+                    at_ms: runtime::wall().millis(),
                 };
                 if let Err(error) = self.replica.command(Body::ClusterInit(init)).await
                     && failure.begins(&error)
@@ -218,7 +218,7 @@ impl<R: Runtime> FirstCommand<R> {
                     tracing::warn!(%error, "the cluster's first command was not answered; it is tried again");
                 }
             }
-            R::sleep(self.replica.timing().heartbeat()).await;
+            runtime::sleep(self.replica.timing().heartbeat()).await;
         }
     }
 }

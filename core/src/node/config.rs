@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::jwt::Jwt;
+use super::clients::jwt::Jwt;
 use crate::membership::Policy;
 use crate::raft::config::Timing;
 

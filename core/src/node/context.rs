@@ -3,21 +3,20 @@
 use std::sync::Arc;
 
 use super::config::NodeConfig;
-use super::known_members::KnownMembers;
-use super::node_record::RecordFile;
+use super::directory::node_record::RecordFile;
+use super::discovery::known_members::KnownMembers;
 use crate::ids::Identity;
 use crate::raft::replica::Replica;
-use crate::runtime::Runtime;
 
 /// Shared by the parts of a node. A background task gets only the fields that it needs.
-pub(super) struct NodeContext<R: Runtime> {
+pub(super) struct NodeContext {
     pub(super) config: NodeConfig,
-    pub(super) record: Arc<RecordFile<R::Disk>>,
-    pub(super) replica: Arc<Replica<R>>,
-    pub(super) members: Arc<KnownMembers<R>>,
+    pub(super) record: Arc<RecordFile>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) members: Arc<KnownMembers>,
 }
 
-impl<R: Runtime> NodeContext<R> {
+impl NodeContext {
     /// This node, its cluster and its epoch.
     pub(super) fn identity(&self) -> Identity {
         self.replica.peers().identity()

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use super::admission::{Admission, Invitation, InviteError};
-use super::certificates::Certificates;
+use super::clients::lease_keeper::LeaseKeeper;
 use super::config::NodeConfig;
 use super::context::NodeContext;
-use super::known_members::KnownMembers;
-use super::leader_call::LeaderCall;
-use super::leader_search::{LeaderHint, LeaderSearch};
-use super::lease_keeper::LeaseKeeper;
-use super::member_changes::MemberChanges;
-use super::member_clocks::MemberClocks;
-use super::node_record::RecordFile;
-use super::role_transition::RoleTransition;
-use super::signing_key::SigningKey;
-use super::status_board::StatusBoard;
+use super::directory::node_record::RecordFile;
+use super::discovery::known_members::KnownMembers;
+use super::discovery::leader_call::LeaderCall;
+use super::discovery::leader_search::{LeaderHint, LeaderSearch};
+use super::members::admission::{Admission, Invitation, InviteError};
+use super::members::certificates::Certificates;
+use super::members::member_changes::MemberChanges;
+use super::members::member_clocks::MemberClocks;
+use super::members::role_transition::RoleTransition;
+use super::members::signing_key::SigningKey;
+use super::members::status_board::StatusBoard;
 use crate::ids::{Identity, NodeId};
 use crate::join::JoinLine;
 use crate::join::identity_files::IdentityFiles;
@@ -25,36 +25,37 @@ use crate::membership::{self, MemberView, SharedView};
 use crate::proto::admin::{Done, RemoveNodeRequest};
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
-use crate::runtime::{Runtime, watch};
+use crate::runtime::BoxFuture;
+use crate::runtime::watch;
 use crate::storage::data_dir::{Directory, NodeRecord};
 use crate::tls::Authority;
 
 /// A running node for its process and for its services.
-pub struct NodeHandle<R: Runtime> {
-    pub(super) context: Arc<NodeContext<R>>,
-    pub(super) search: Arc<LeaderSearch<R>>,
-    pub(super) leader: Arc<LeaderCall<R>>,
-    pub(super) signing_key: Arc<SigningKey<R::Disk>>,
-    pub(super) role: Arc<RoleTransition<R>>,
-    pub(super) leases: Arc<LeaseKeeper<R>>,
+pub struct NodeHandle {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) search: Arc<LeaderSearch>,
+    pub(super) leader: Arc<LeaderCall>,
+    pub(super) signing_key: Arc<SigningKey>,
+    pub(super) role: Arc<RoleTransition>,
+    pub(super) leases: Arc<LeaseKeeper>,
     /// Whether this node has heard from a leader lately.
     pub(super) has_leader: watch::Sender<bool>,
-    pub(super) status: Arc<StatusBoard<R>>,
-    pub(super) certificates: Arc<Certificates<R>>,
-    pub(super) changes: Arc<MemberChanges<R>>,
-    pub(super) admission: Arc<Admission<R>>,
-    pub(super) clocks: Arc<MemberClocks<R>>,
+    pub(super) status: Arc<StatusBoard>,
+    pub(super) certificates: Arc<Certificates>,
+    pub(super) changes: Arc<MemberChanges>,
+    pub(super) admission: Arc<Admission>,
+    pub(super) clocks: Arc<MemberClocks>,
 }
 
-impl<R: Runtime> NodeHandle<R> {
+impl NodeHandle {
     pub(super) fn new(
         config: NodeConfig,
-        directory: Directory<R::Disk>,
-        replica: Arc<Replica<R>>,
+        directory: Directory,
+        replica: Arc<Replica>,
         record: NodeRecord,
         authority: Option<Authority>,
     ) -> Self {
-        let files = IdentityFiles::new(directory.disk().clone(), directory.path());
+        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
         let members = Arc::new(KnownMembers::new(Arc::clone(&replica), files.clone()));
         let context = Arc::new(NodeContext {
             config,
@@ -135,13 +136,13 @@ impl<R: Runtime> NodeHandle<R> {
 
     /// The node's data directory.
     #[must_use]
-    pub fn directory(&self) -> &Directory<R::Disk> {
+    pub fn directory(&self) -> &Directory {
         self.context.record.directory()
     }
 
     /// The node's part in Raft.
     #[must_use]
-    pub fn replica(&self) -> &Arc<Replica<R>> {
+    pub fn replica(&self) -> &Arc<Replica> {
         &self.context.replica
     }
 
@@ -179,8 +180,11 @@ impl<R: Runtime> NodeHandle<R> {
     ///
     /// # Errors
     /// When the cluster does not take the token, or no line can be made of what is known.
-    pub async fn invite(&self, invitation: Invitation) -> Result<(JoinLine, Token), InviteError> {
-        self.admission.invite(invitation).await
+    pub fn invite(
+        &self,
+        invitation: Invitation,
+    ) -> BoxFuture<'_, Result<(JoinLine, Token), InviteError>> {
+        Box::pin(self.admission.invite(invitation))
     }
 
     /// Removes a member, through the leader.
@@ -188,20 +192,20 @@ impl<R: Runtime> NodeHandle<R> {
     /// # Errors
     /// When there is no such member, it does not answer and is not to be forced out, or the cluster
     /// would lose its quorum.
-    pub async fn remove(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
-        self.changes.remove(request).await
+    pub fn remove(&self, request: RemoveNodeRequest) -> BoxFuture<'_, Result<Done, Status>> {
+        Box::pin(self.changes.remove(request))
     }
 
     /// Takes this node out of the cluster and returns when it is out.
     ///
     /// # Errors
     /// When it is the only member, or the cluster is not done in time. Asked again, it goes on.
-    pub async fn leave(&self) -> Result<Done, Status> {
-        self.changes.leave().await
+    pub fn leave(&self) -> BoxFuture<'_, Result<Done, Status>> {
+        Box::pin(self.changes.leave())
     }
 
     /// Completes when this node has been removed from its cluster.
-    pub async fn wait_gone(&self) {
-        self.changes.wait_until_removed().await;
+    pub fn wait_gone(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.changes.wait_until_removed())
     }
 }

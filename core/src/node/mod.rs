@@ -4,95 +4,26 @@
 //! |---|---|
 //! | `mod.rs` | [`Node`]: the order in which all of it starts and stops |
 //! | `config.rs` | a node's configuration |
-//! | `identity.rs` | loads the node's identity from its directory, or creates it for a new cluster |
 //! | `handle.rs` | [`NodeHandle`]: the parts of a running node |
 //! | `context.rs` | what these parts share |
-//! | `node_record.rs` | `identity.json` of a running node |
-//! | `known_members.rs` | the member view: read from the state or received, and kept on disk |
-//! | `member_clocks.rs` | the time by the members' clocks, for tokens |
-//! | `signing_key.rs` | the key of the cluster's CA, on voters |
-//! | `leader_call.rs` | runs a decision here or at the leader |
-//! | `leader_search.rs` | finds leader and members after addresses have changed |
-//! | `unseen_leader.rs` | finds the leader while this node's disk stands still |
-//! | `leader_watch.rs` | notices that the cluster went on without this node |
-//! | `status_board.rs` | the status of the cluster, and this node's own report |
-//! | `access.rs` | authorization: which node may call which service |
-//! | `client_gateway.rs` | the client port: a spare forwards to a member that holds data |
-//! | `forwarding_slots.rs` | how many requests a spare forwards at a time |
-//! | `etcd_backend.rs` | the node behind the etcd services |
-//! | `user_tokens.rs`, `jwt.rs` | tokens of users who have shown their password |
-//! | `node_metrics.rs`, `process_metrics.rs` | the node's part of `/metrics` |
-//! | `admin_service.rs` | the operator's commands |
-//! | `membership_service.rs` | what members ask of one another beside Raft |
-//! | `admission.rs` | tokens and admissions |
-//! | `certificates.rs` | renewed certificates, and certificates for clients |
-//! | `member_changes.rs` | how a member changes its row, leaves, and is removed |
 //! | `background.rs` | the list of background tasks, and the short ones |
 //! | `lasting_failure.rs` | a task that retries logs its failure once |
-//! | `announcer.rs` | brings this node's row of the member table up to date |
-//! | `raft_keeper.rs` | starts Raft again after an error of the disk |
-//! | `space_guard.rs` | stops writes before the disk is full |
-//! | `quota_guard.rs` | raises an alarm when the database is larger than its quota |
-//! | `role_transition.rs` | creates and removes log and state as the node's role asks for |
-//! | `role_controller.rs` | on the leader: carries out the planner's steps |
-//! | `lease_keeper.rs` | on the leader: counts the time of leases and revokes those that expire |
-//! | `leader_messages.rs` | on the leader: sends the member view and the signing key |
-//! | `join.rs` | [`join()`]: makes a directory the home of a new member |
-//! | `join_staging.rs` | where a join writes while the directory still holds another node's data |
-//! | `recover.rs` | a survivor of a lost quorum goes on alone |
-//! | `next_epoch.rs` | the commands that begin the cluster's next epoch |
-//! | `surviving_log.rs` | the log of a survivor, as far as it can be read |
-//! | `survivor.rs` | decides whether a survivor may do so |
-//! | `restore.rs` | a new cluster begins with the keyspace of a snapshot file |
-//! | `own_entries.rs` | writes log entries without Raft, for these two |
-//! | `prebuilt.rs` | a node over the real runtime, compiled once |
+//! | `clients/` | what a node does for the clients of the etcd API |
+//! | `directory/` | the ways in which a data directory gets its content: first start, join, recovery and restore |
+//! | `discovery/` | who the members are, where they are, and which of them leads |
+//! | `members/` | how members are admitted, authorized, given roles and removed |
+//! | `guards/` | tasks that keep a node safe when its disk fails or fills |
 
-pub mod access;
-pub mod admin_service;
-mod admission;
-mod announcer;
 mod background;
-mod certificates;
-mod client_gateway;
+mod clients;
 pub mod config;
 mod context;
-mod etcd_backend;
-mod forwarding_slots;
+mod directory;
+mod discovery;
+mod guards;
 mod handle;
-mod identity;
-mod join;
-mod join_staging;
-pub mod jwt;
-mod known_members;
 mod lasting_failure;
-mod leader_call;
-mod leader_messages;
-mod leader_search;
-mod leader_watch;
-mod lease_keeper;
-mod member_changes;
-mod member_clocks;
-mod membership_service;
-mod next_epoch;
-mod node_metrics;
-mod node_record;
-mod own_entries;
-#[cfg(not(test))]
-pub mod prebuilt;
-mod process_metrics;
-mod quota_guard;
-mod raft_keeper;
-pub mod recover;
-pub mod restore;
-mod role_controller;
-mod role_transition;
-mod signing_key;
-mod space_guard;
-mod status_board;
-mod surviving_log;
-mod survivor;
-mod unseen_leader;
-mod user_tokens;
+mod members;
 
 use std::io;
 use std::sync::Arc;
@@ -100,12 +31,16 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-pub use admission::{Invitation, InviteError};
-pub use etcd_backend::CLIENT_SCANS;
+pub use clients::etcd_backend::CLIENT_SCANS;
+pub use clients::jwt;
+pub use directory::join::{Wipe, join};
+pub use directory::{recover, restore};
 pub use handle::NodeHandle;
-pub use join::{Wipe, join};
+pub use members::admission::{Invitation, InviteError};
+pub use members::{access, admin_service};
 
 use crate::etcd::{AllowedHosts, ClientApi, MAX_REQUESTS, MAX_STREAMS};
+use crate::event::Event;
 use crate::ids::Identity;
 use crate::join::clock_skew::check_clock;
 use crate::join::driver::JoinError;
@@ -119,24 +54,25 @@ use crate::raft::peers::Peers;
 use crate::raft::replica::Replica;
 use crate::raft::rpc_server::{MakeReport, PeerService};
 use crate::raft::stores::{StartError, Stores};
-use crate::runtime::{Disk, Event, Listener, Runtime, TaskHandle, Worker};
+use crate::runtime::BoxFuture;
+use crate::runtime::{self, Listener, Lock, Task};
 use crate::storage::data_dir::{Beginning, Directory, DirectoryError, Founding};
 use crate::storage::sqlite::Databases;
 use crate::tls::TlsError;
 use crate::tls::handshake::NodeTls;
 use crate::transport::{
-    ANSWER_BYTES, Http1, JOIN_MESSAGE_BYTES, PEER_MESSAGE_BYTES, Plain, PlainLocal, ServerOptions,
-    Services, Strangers, Windows, serve,
+    Http1, JOIN_MESSAGE_BYTES, PEER_MESSAGE_BYTES, Plain, PlainLocal, RESPONSE_BYTES,
+    ServerOptions, Services, Strangers, Windows, serve,
 };
-use access::AccessControl;
-use client_gateway::ClientGateway;
+use clients::client_gateway::ClientGateway;
+use clients::etcd_backend::EtcdBackend;
+use clients::forwarding_slots::ForwardingSlots;
+use clients::node_metrics::NodeMetrics;
 use config::{ClientAccess, NodeConfig};
-use etcd_backend::EtcdBackend;
-use forwarding_slots::ForwardingSlots;
-use identity::StartingNode;
-use membership_service::MembershipService;
-use node_metrics::NodeMetrics;
-use raft_keeper::RaftKeeper;
+use directory::identity::{self, StartingNode};
+use guards::raft_keeper::RaftKeeper;
+use members::access::AccessControl;
+use members::membership_service::MembershipService;
 
 /// Connections at the peers' port at a time: a cluster of a hundred nodes has a few hundred.
 pub const MAX_PEER_CONNECTIONS: u32 = 1024;
@@ -186,28 +122,37 @@ pub enum NodeError {
 }
 
 /// A running node.
-pub struct Node<R: Runtime> {
-    handle: Arc<NodeHandle<R>>,
+pub struct Node {
+    handle: Arc<NodeHandle>,
     /// One service for its own clients and for those that spares forward, with one budget.
-    api: Arc<ClientApi<R, EtcdBackend<R>>>,
+    api: Arc<ClientApi<EtcdBackend>>,
     client_address: String,
     peer_address: String,
     stops: Vec<oneshot::Sender<()>>,
-    servers: Vec<R::Task<()>>,
-    background: Vec<R::Task<()>>,
+    servers: Vec<Task<()>>,
+    background: Vec<Task<()>>,
     /// Runs the [`RaftKeeper`], and ends with the reason why Raft cannot run.
-    keeper: Option<R::Task<StartError>>,
-    _lock: <R::Disk as Disk>::Lock,
+    keeper: Option<Task<StartError>>,
+    _lock: Lock,
 }
 
-impl<R: Runtime> Node<R> {
+impl Node {
     /// Starts a node and returns when it listens and its stores are open; a leader may take a
     /// moment longer.
     ///
     /// # Errors
     /// When the directory, an address or a store does not allow it. The same call may begin anew.
-    pub async fn start(config: NodeConfig, beginning: Beginning) -> Result<Self, NodeError> {
-        let directory = Directory::new(R::disk(), config.data_dir.clone());
+    pub fn start(
+        config: NodeConfig,
+        beginning: Beginning,
+    ) -> BoxFuture<'static, Result<Self, NodeError>> {
+        // The crate that polls an `async fn` compiles it. With a box, only this crate compiles a
+        // node. The other entry points return boxes for the same reason.
+        Box::pin(Self::open(config, beginning))
+    }
+
+    async fn open(config: NodeConfig, beginning: Beginning) -> Result<Self, NodeError> {
+        let directory = Directory::new(runtime::disk(), config.data_dir.clone());
         let founding = match beginning {
             Beginning::Usual => Some(Founding::Start),
             Beginning::Bootstrap => Some(Founding::Bootstrap),
@@ -221,38 +166,38 @@ impl<R: Runtime> Node<R> {
                 | DirectoryError::HalfJoined { .. }
                 | DirectoryError::Unreadable { .. }
                 | DirectoryError::Unfinished { .. },
-            ) if identity::restore_record::<R>(&directory)? => match is_unfinished {
+            ) if identity::restore_record(&directory)? => match is_unfinished {
                 // The creation was complete but for its last step.
                 true => directory.inspect(Beginning::Existing)?,
                 false => directory.inspect(beginning)?,
             },
             Err(DirectoryError::Unfinished {
                 founding: begun, ..
-            }) if Some(begun) == founding && identity::may_begin_anew::<R>(&directory)? => None,
+            }) if Some(begun) == founding && identity::may_begin_anew(&directory)? => None,
             found => found?,
         };
-        match (check_clock(R::wall()), &found) {
+        match (check_clock(runtime::wall()), &found) {
             (Err(why), None) => return Err(NodeError::Clock(why)),
             // Until then no other node accepts its certificate.
             (Err(why), Some(_)) => tracing::warn!("{why}"),
             (Ok(()), _) => {}
         }
-        let peer_listener = listen::<R>(&config.listen_peer).await?;
-        let client_listener = listen::<R>(&config.listen_client).await?;
+        let peer_listener = listen(&config.listen_peer).await?;
+        let client_listener = listen(&config.listen_client).await?;
         let founding = founding.filter(|_| found.is_none());
         let lock = match founding {
             Some(founding) => directory.begin(founding)?,
             None => directory.enter()?,
         };
         let origin = match found {
-            Some(record) => StartingNode::resume::<R>(&directory, record, &config)?,
-            None => StartingNode::found::<R>(&directory, &config)?,
+            Some(record) => StartingNode::resume(&directory, record, &config)?,
+            None => StartingNode::found(&directory, &config)?,
         };
         let identity = origin.record.identity;
         let addresses = AddressBook::new(&config.find_members);
         let view = SharedView::with_addresses(origin.view, addresses);
         let tls = NodeTls::new(origin.credentials, view)?;
-        let timing = config.timing.fit_for(measure_sync::<R>(&directory).await);
+        let timing = config.timing.fit_for(measure_sync(&directory).await);
         let peers = Arc::new(Peers::new(identity, tls, timing.election().1));
         let place = Databases::new(config.data_dir.clone(), directory.disk().vfs());
         let replica = Replica::new(place, peers, timing);
@@ -266,7 +211,7 @@ impl<R: Runtime> Node<R> {
             tracing::error!("the disk is nearly full: no writes are taken until there is room");
             // None was set aside by a node that found its disk so.
             let _ = directory.release_reserve();
-            replica.trouble().set_full(true);
+            replica.problem().set_full(true);
         }
         if founding.is_some() {
             replica.start(Stores::New).await?;
@@ -313,7 +258,7 @@ impl<R: Runtime> Node<R> {
             has_leader: node.handle.has_leader.clone(),
         };
         let replica = node.handle.replica();
-        let deadline = R::now() + replica.rollback_check().patience();
+        let deadline = runtime::now() + replica.rollback_check().timeout();
         keeper.compare_memory(deadline).await?;
         if replica.raft().is_some() && !replica.rollback_check().passed() {
             tracing::warn!(
@@ -322,7 +267,7 @@ impl<R: Runtime> Node<R> {
         }
         node.serve_clients(client_listener);
         node.background = background::start(&node.handle);
-        node.keeper = Some(R::spawn(keeper.run()));
+        node.keeper = Some(runtime::spawn(keeper.run()));
         Ok(node)
     }
 
@@ -340,7 +285,7 @@ impl<R: Runtime> Node<R> {
 
     /// The node's part in Raft.
     #[must_use]
-    pub fn replica(&self) -> &Arc<Replica<R>> {
+    pub fn replica(&self) -> &Arc<Replica> {
         self.handle.replica()
     }
 
@@ -352,7 +297,7 @@ impl<R: Runtime> Node<R> {
 
     /// The parts of the node.
     #[must_use]
-    pub fn handle(&self) -> Arc<NodeHandle<R>> {
+    pub fn handle(&self) -> Arc<NodeHandle> {
         Arc::clone(&self.handle)
     }
 
@@ -372,33 +317,35 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Hands leadership over, says goodbye to clients and peers, and closes the stores.
-    pub async fn stop(mut self) {
-        let replica = Arc::clone(self.handle.replica());
-        if let Some(heir) = replica
-            .leadership()
-            .transfer(replica.timing().election().1)
-            .await
-        {
-            let heir = replica.peers().name(heir);
-            tracing::info!(heir, "leadership transferred");
-        }
-        for task in &self.background {
-            task.abort();
-        }
-        if let Some(keeper) = &self.keeper {
-            keeper.abort();
-        }
-        for stop in self.stops.drain(..) {
-            // A server that ended by itself does not listen any more.
-            let _ = stop.send(());
-        }
-        for server in self.servers.drain(..) {
-            let _ = server.await;
-        }
-        replica.stop().await;
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let replica = Arc::clone(self.handle.replica());
+            if let Some(heir) = replica
+                .leadership()
+                .transfer(replica.timing().election().1)
+                .await
+            {
+                let heir = replica.peers().name(heir);
+                tracing::info!(heir, "leadership transferred");
+            }
+            for task in &self.background {
+                task.abort();
+            }
+            if let Some(keeper) = &self.keeper {
+                keeper.abort();
+            }
+            for stop in self.stops.drain(..) {
+                // A server that ended by itself does not listen any more.
+                let _ = stop.send(());
+            }
+            for server in self.servers.drain(..) {
+                let _ = server.await;
+            }
+            replica.stop().await;
+        })
     }
 
-    fn serve_peers(&mut self, listener: R::Listener) {
+    fn serve_peers(&mut self, listener: Box<dyn Listener>) {
         let replica = self.handle.replica();
         let tls = replica.peers().tls().clone();
         let status = Arc::clone(&self.handle.status);
@@ -408,7 +355,7 @@ impl<R: Runtime> Node<R> {
         });
         let raft = PeerServer::new(PeerService::new(Arc::clone(replica), make_report))
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
-            .max_encoding_message_size(ANSWER_BYTES);
+            .max_encoding_message_size(RESPONSE_BYTES);
         let membership = MembershipServer::new(MembershipService::new(self.handle()));
         let join = JoinServer::new(JoinService::new(Arc::clone(&self.handle.admission)))
             .max_decoding_message_size(JOIN_MESSAGE_BYTES);
@@ -417,7 +364,7 @@ impl<R: Runtime> Node<R> {
             Services::new().and(raft).and(membership),
             Services::new().and(join),
             Arc::clone(&self.api),
-            |node| R::observe(|| Event::CallAccepted { node: node.0 }),
+            |node| runtime::observe(|| Event::CallAccepted { node: node.0 }),
         ));
         let timing = replica.timing();
         let options = ServerOptions {
@@ -439,15 +386,15 @@ impl<R: Runtime> Node<R> {
         };
         let (stop, stopped) = oneshot::channel();
         self.stops.push(stop);
-        self.servers.push(R::spawn(async move {
-            serve::<R, _, _>(listener, tls, access, options, async {
+        self.servers.push(runtime::spawn(async move {
+            serve(listener, tls, access, options, async {
                 drop(stopped.await);
             })
             .await;
         }));
     }
 
-    fn serve_clients(&mut self, listener: R::Listener) {
+    fn serve_clients(&mut self, listener: Box<dyn Listener>) {
         let context = &self.handle.context;
         let gateway = Arc::new(ClientGateway {
             replica: Arc::clone(&context.replica),
@@ -481,14 +428,14 @@ impl<R: Runtime> Node<R> {
         let stopped = async { drop(stopped.await) };
         self.servers.push(match access {
             ClientAccess::Anyone => {
-                R::spawn(serve::<R, _, _>(listener, Plain, gateway, options, stopped))
+                runtime::spawn(serve(listener, Plain, gateway, options, stopped))
             }
-            ClientAccess::SameUser => R::spawn(serve::<R, _, _>(
-                listener, PlainLocal, gateway, options, stopped,
-            )),
+            ClientAccess::SameUser => {
+                runtime::spawn(serve(listener, PlainLocal, gateway, options, stopped))
+            }
             ClientAccess::Certificate => {
                 let tls = context.replica.peers().tls().api();
-                R::spawn(serve::<R, _, _>(listener, tls, gateway, options, stopped))
+                runtime::spawn(serve(listener, tls, gateway, options, stopped))
             }
         });
     }
@@ -506,24 +453,26 @@ fn allowed_hosts(config: &NodeConfig) -> AllowedHosts {
     }
 }
 
-async fn listen<R: Runtime>(address: &str) -> Result<R::Listener, NodeError> {
-    R::listen(address).await.map_err(|error| NodeError::Listen {
-        address: address.to_owned(),
-        error,
-    })
+async fn listen(address: &str) -> Result<Box<dyn Listener>, NodeError> {
+    runtime::listen(address)
+        .await
+        .map_err(|error| NodeError::Listen {
+            address: address.to_owned(),
+            error,
+        })
 }
 
 /// About how long a sync takes here: the best of three small durable writes, each of which syncs a
 /// file and its directory.
-async fn measure_sync<R: Runtime>(directory: &Directory<R::Disk>) -> Duration {
-    let worker = R::worker("sync-probe");
+async fn measure_sync(directory: &Directory) -> Duration {
+    let worker = runtime::worker("sync-probe");
     let mut best = Duration::MAX;
     for _ in 0..3 {
         let directory = directory.clone();
-        let began = R::now();
+        let began = runtime::now();
         let written = worker.run(move || directory.probe()).await;
         if written.is_ok() {
-            best = best.min((R::now() - began) / 3);
+            best = best.min((runtime::now() - began) / 3);
         }
     }
     if best == Duration::MAX {

@@ -10,7 +10,6 @@ use tonic::{Request, Status, Streaming};
 
 use super::peers::Client;
 use crate::proto::peer::{AppendRequest, AppendResponse};
-use crate::runtime::Runtime;
 use crate::transport::LongLived;
 
 /// An open stream on which nothing is on its way. [`Self::ask`] takes the stream and returns it
@@ -28,8 +27,8 @@ impl AppendStream {
     ///
     /// # Errors
     /// When the peer is not reached or refuses.
-    pub async fn open<R: Runtime>(
-        client: &mut Client<R>,
+    pub async fn open(
+        client: &mut Client,
         append: AppendRequest,
     ) -> Result<(AppendResponse, Self), Status> {
         let (appends, outgoing) = mpsc::channel(1);

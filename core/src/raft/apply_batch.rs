@@ -7,12 +7,13 @@ use std::collections::VecDeque;
 
 use super::types::Entry;
 use super::{convert, observe};
+use crate::event::Event;
 use crate::proto::store;
-use crate::runtime::{Event, Runtime};
+use crate::runtime;
 use crate::state::{Durability, Response, State, StateError, check, decode, is_brief};
 
 /// Bytes of answers after which a batch ends. The answer to a single entry may be larger.
-const ANSWER_BYTES: usize = 16 << 20;
+const RESPONSE_BYTES: usize = 16 << 20;
 /// Bytes of commands after which batches are committed. Until then they share one commit. Most of
 /// their pages fit the writer's cache then.
 const HELD_BYTES: usize = 4 << 20;
@@ -87,13 +88,13 @@ impl Batch {
     }
 
     /// Applies the entries, or the first of them when their answers are large.
-    pub(super) fn apply<R: Runtime>(
+    pub(super) fn apply(
         mut self,
         state: &mut State,
         may_hold: bool,
     ) -> Result<AppliedPart, StateError> {
         // A simulator compares states by what readers see.
-        let compared = R::OBSERVED
+        let compared = runtime::is_observed()
             && self
                 .entries
                 .back()
@@ -103,7 +104,7 @@ impl Batch {
         let mut answers = Vec::with_capacity(self.entries.len());
         let (mut answered, mut bytes, mut last) = (0, 0, store::LogId::default());
         let (mut about_the_cluster, mut events) = (false, Vec::new());
-        while answered < ANSWER_BYTES
+        while answered < RESPONSE_BYTES
             && let Some(entry) = self.entries.pop_front()
         {
             let (command, membership) = (entry.command.as_ref(), entry.membership.as_ref());
@@ -114,7 +115,7 @@ impl Batch {
             } else {
                 batch.apply_without_answer(entry.id, command, membership)?
             };
-            if R::OBSERVED {
+            if runtime::is_observed() {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));
             }
             let answer = entry.awaited.then_some(response);
@@ -129,7 +130,7 @@ impl Batch {
         } else {
             batch.commit(Durability::Lazy)?;
         }
-        if R::OBSERVED {
+        if runtime::is_observed() {
             events.extend(observe::of_state(state, about_the_cluster));
         }
         Ok(AppliedPart {
@@ -163,7 +164,6 @@ mod tests {
     use crate::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
     use crate::proto::store::command::Body;
     use crate::raft::types::{Payload, log_id};
-    use crate::runtime::tokio::TokioRuntime;
     use crate::state::command;
     use crate::storage::sqlite::{Databases, OpenMode};
 
@@ -185,7 +185,7 @@ mod tests {
         let entries: Vec<_> = (index..).zip(bodies).map(entry).collect();
         let (mut rest, mut parts) = (Some(Batch::new(&entries).unwrap()), Vec::new());
         while let Some(part) = rest.take() {
-            let applied = part.apply::<TokioRuntime>(state, true).unwrap();
+            let applied = part.apply(state, true).unwrap();
             let weights = applied.answers.iter();
             let weights = weights.map(|answer| answer.as_ref().map_or(0, Response::weight));
             parts.push(weights.collect());

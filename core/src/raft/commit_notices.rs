@@ -17,26 +17,25 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use openraft::raft::AppendEntriesRequest;
 
 use super::types::Types;
-use crate::runtime::Runtime;
+use crate::runtime;
 
-/// Passes the requests of `appends` on, and holds notices of a commit back for up to `patience`.
+/// Passes the requests of `appends` on, and holds notices of a commit back for up to `timeout`.
 /// The first request is never held: a heartbeat and a probe, which expect their own answer, are the
 /// only ones of their stream. Nothing is held while `watched` is set.
-pub fn with_notices_held<R, S>(
+pub fn with_notices_held<S>(
     appends: S,
-    patience: Duration,
+    timeout: Duration,
     watched: Arc<AtomicBool>,
-) -> impl Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static
+) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static
 where
-    R: Runtime,
-    S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
+    S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
     let state = (appends.fuse(), watched, true);
     let held = futures_util::stream::unfold(state, move |state| async move {
         let (mut appends, watched, first) = state;
         let mut append = appends.next().await?;
         if append.entries.is_empty() && !first && !watched.load(Ordering::Relaxed) {
-            let mut over = std::pin::pin!(R::sleep(patience).fuse());
+            let mut over = std::pin::pin!(runtime::sleep(timeout).fuse());
             while append.entries.is_empty() {
                 let next = tokio::select! {
                     biased;
@@ -62,9 +61,8 @@ mod tests {
     use super::*;
     use crate::ids::NodeId;
     use crate::raft::types::{Payload, Vote, log_id};
-    use crate::runtime::tokio::TokioRuntime;
 
-    type Append = AppendEntriesRequest<Types<TokioRuntime>>;
+    type Append = AppendEntriesRequest<Types>;
 
     /// Longer than a test may take.
     const NEVER: Duration = Duration::from_secs(600);
@@ -87,11 +85,10 @@ mod tests {
     /// The requests that come out, by their number of entries and commit index.
     async fn out(
         appends: impl Stream<Item = Append> + Send + Unpin + 'static,
-        patience: Duration,
+        timeout: Duration,
         count: usize,
     ) -> Vec<(usize, u64)> {
-        let held =
-            with_notices_held::<TokioRuntime, _>(appends, patience, Arc::default()).take(count);
+        let held = with_notices_held(appends, timeout, Arc::default()).take(count);
         let shown = held.map(|append| {
             let committed = append.leader_commit.map_or(0, |id| id.index);
             (append.entries.len(), committed)
@@ -123,9 +120,9 @@ mod tests {
         let told = [(1, 1), (0, 2)];
         assert_eq!(out(appends(), NEVER, 9).await, told, "the stream ends");
         let silent = appends().chain(stream::pending());
-        let patience = Duration::from_millis(5);
-        let began = TokioRuntime::now();
-        assert_eq!(out(silent, patience, 2).await, told, "the patience does");
-        assert!(TokioRuntime::now() - began >= patience);
+        let timeout = Duration::from_millis(5);
+        let began = runtime::now();
+        assert_eq!(out(silent, timeout, 2).await, told, "the timeout does");
+        assert!(runtime::now() - began >= timeout);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::ids::Revision;
 use crate::metrics::Histogram;
-use crate::runtime::{Runtime, Worker as _, watch};
+use crate::runtime::{self, Worker, watch};
 use crate::state::{Feed, State, StateError};
 
 /// Everything applied is committed after so long at the latest, read or not. An idle node has
@@ -21,9 +21,9 @@ use crate::state::{Feed, State, StateError};
 const LONGEST: Duration = Duration::from_secs(1);
 
 /// The open transaction of the state, which readers do not see yet.
-pub struct DeferredCommit<R: Runtime> {
+pub struct DeferredCommit {
     state: Arc<Mutex<State>>,
-    worker: R::Worker,
+    worker: Worker,
     status: Arc<Status>,
     feed: Feed,
     /// Counts held batches, for the task that commits in the end.
@@ -40,7 +40,7 @@ struct Status {
     revision: AtomicI64,
 }
 
-impl<R: Runtime> Clone for DeferredCommit<R> {
+impl Clone for DeferredCommit {
     fn clone(&self) -> Self {
         Self {
             state: Arc::clone(&self.state),
@@ -53,9 +53,9 @@ impl<R: Runtime> Clone for DeferredCommit<R> {
     }
 }
 
-impl<R: Runtime> DeferredCommit<R> {
+impl DeferredCommit {
     /// Watches over `state`, which is written on `worker`.
-    pub fn new(state: Arc<Mutex<State>>, worker: R::Worker) -> Self {
+    pub fn new(state: Arc<Mutex<State>>, worker: Worker) -> Self {
         let (revision, feed, commit_times) = {
             let state = lock(&state);
             (state.revision().0, state.feed(), state.commit_times())
@@ -67,7 +67,7 @@ impl<R: Runtime> DeferredCommit<R> {
         });
         let (held, seen) = watch::channel(0);
         // The task ends when the last `DeferredCommit` is gone. It keeps no state open until then.
-        drop(R::spawn(commit_later::<R>(
+        drop(runtime::spawn(commit_later(
             Arc::downgrade(&state),
             worker.clone(),
             Arc::clone(&status),
@@ -139,8 +139,7 @@ impl<R: Runtime> DeferredCommit<R> {
             return Ok(());
         }
         let times = Arc::clone(&self.commit_times);
-        self.run(move |state| commit_timed::<R>(state, &times))
-            .await
+        self.run(move |state| commit_timed(state, &times)).await
     }
 
     /// The newest changes of the state.
@@ -175,15 +174,15 @@ impl Status {
     }
 }
 
-async fn commit_later<R: Runtime>(
+async fn commit_later(
     state: std::sync::Weak<Mutex<State>>,
-    worker: R::Worker,
+    worker: Worker,
     status: Arc<Status>,
     mut held: watch::Receiver<u64>,
     commit_times: Arc<Histogram>,
 ) {
     while held.changed().await.is_ok() {
-        R::sleep(LONGEST).await;
+        runtime::sleep(LONGEST).await;
         if !status.holding.load(Ordering::SeqCst) {
             continue;
         }
@@ -193,7 +192,7 @@ async fn commit_later<R: Runtime>(
         let (status, times) = (Arc::clone(&status), Arc::clone(&commit_times));
         let committed = worker.run(move || {
             let mut state = lock(&state);
-            let committed = commit_timed::<R>(&mut state, &times);
+            let committed = commit_timed(&mut state, &times);
             status.note(&state);
             committed
         });
@@ -205,13 +204,13 @@ async fn commit_later<R: Runtime>(
 }
 
 /// Commits what is held, and notes how long that took.
-fn commit_timed<R: Runtime>(state: &mut State, times: &Histogram) -> Result<(), StateError> {
+fn commit_timed(state: &mut State, times: &Histogram) -> Result<(), StateError> {
     if !state.is_holding() {
         return state.commit_held();
     }
-    let began = R::now();
+    let began = runtime::now();
     let committed = state.commit_held();
-    times.observe(R::now() - began);
+    times.observe(runtime::now() - began);
     committed
 }
 

@@ -43,13 +43,13 @@ impl ElectionRestriction {
     }
 
     /// Begins to hold at `now`, for as long as a voter may be silent.
-    pub(super) fn begin(&mut self, now: Instant, patience: Duration) {
-        (self.until, self.at_latest) = (now + patience, now + LONGEST);
+    pub(super) fn begin(&mut self, now: Instant, timeout: Duration) {
+        (self.until, self.at_latest) = (now + timeout, now + LONGEST);
     }
 
     /// Notes that the voter with the longest log has answered at `now`.
-    pub(super) fn prolong(&mut self, now: Instant, patience: Duration) {
-        self.until = (now + patience).min(self.at_latest);
+    pub(super) fn prolong(&mut self, now: Instant, timeout: Duration) {
+        self.until = (now + timeout).min(self.at_latest);
     }
 
     /// Whether a log that ends with `last` is long enough at `now`.

@@ -17,7 +17,7 @@ use prost::Message as _;
 use super::deferred_commit::DeferredCommit;
 use super::log::Log;
 use crate::proto::store::Command;
-use crate::runtime::{Disk as _, Runtime};
+use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{StateError, frees_space};
 use crate::storage::free_pages::Shrink;
@@ -51,7 +51,7 @@ impl FullDisk {
     }
 
     /// Whether the node takes `command`.
-    pub async fn admits<R: Runtime>(&self, command: &Command) -> bool {
+    pub async fn admits(&self, command: &Command) -> bool {
         if !self.is_full.load(Ordering::Relaxed) {
             return true;
         }
@@ -59,22 +59,24 @@ impl FullDisk {
             return false;
         };
         let command = command.clone();
-        let needed = R::blocking(move || readers.with(|reader| reader.bytes_to_free(&command)));
-        let (Ok(needed), Ok(free)) = (needed.await, R::disk().free_bytes(&self.directory)) else {
+        let needed =
+            runtime::blocking(move || readers.with(|reader| reader.bytes_to_free(&command)));
+        let (Ok(needed), Ok(free)) = (needed.await, runtime::disk().free_bytes(&self.directory))
+        else {
             return false;
         };
         needed <= free.saturating_sub(KEPT_BYTES)
     }
 
     /// The places of the encoded commands that the node does not take.
-    pub async fn refused<R: Runtime>(&self, commands: &[Bytes]) -> BTreeSet<usize> {
+    pub async fn refused(&self, commands: &[Bytes]) -> BTreeSet<usize> {
         let mut refused = BTreeSet::new();
         if !self.is_full.load(Ordering::Relaxed) {
             return refused;
         }
         for (place, command) in commands.iter().enumerate() {
             let admitted = match Command::decode(command.clone()) {
-                Ok(command) => self.admits::<R>(&command).await,
+                Ok(command) => self.admits(&command).await,
                 Err(_) => false,
             };
             if !admitted {
@@ -86,20 +88,20 @@ impl FullDisk {
 }
 
 /// Gives the free pages of a node's databases back to the file system.
-pub struct Defragmenter<R: Runtime> {
-    pub(super) log: Log<R>,
-    pub(super) state: DeferredCommit<R>,
+pub struct Defragmenter {
+    pub(super) log: Log,
+    pub(super) state: DeferredCommit,
     pub(super) directory: PathBuf,
 }
 
-impl<R: Runtime> Defragmenter<R> {
+impl Defragmenter {
     /// Does one step, which takes at most `budget` bytes of the free disk.
     ///
     /// # Errors
     /// When a database cannot be written.
     pub async fn step(&self, budget: u64) -> io::Result<Shrink> {
         let room = || {
-            let free = R::disk().free_bytes(&self.directory)?;
+            let free = runtime::disk().free_bytes(&self.directory)?;
             io::Result::Ok(free.saturating_sub(KEPT_BYTES).min(budget))
         };
         self.log.give_back(room()?.min(LOG_REWRITE_BYTES)).await?;
@@ -119,7 +121,7 @@ impl<R: Runtime> Defragmenter<R> {
             match self.step(u64::MAX).await? {
                 Shrink::Done => return Ok(()),
                 // Writes that are waiting go first.
-                Shrink::More => R::sleep(Duration::from_millis(1)).await,
+                Shrink::More => runtime::sleep(Duration::from_millis(1)).await,
                 Shrink::NeedsRoom(bytes) => {
                     return Err(io::Error::new(
                         io::ErrorKind::StorageFull,

@@ -18,25 +18,26 @@ use super::read_index::ReadIndex;
 use super::state_machine::Progress;
 use super::stores::{LAYOUTS, cause_of};
 use super::types::{Metrics, NodeRaft, term_of};
+use crate::event::Event;
 use crate::proto::{peer, store};
-use crate::runtime::{Event, Runtime, timeout};
+use crate::runtime;
 use crate::state::{State, StateError};
 use crate::storage::sqlite::Databases;
 
 /// A Raft instance and what belongs to it.
-pub(super) struct Instance<R: Runtime> {
-    pub(super) raft: NodeRaft<R>,
-    pub(super) log: Log<R>,
+pub(super) struct Instance {
+    pub(super) raft: NodeRaft,
+    pub(super) log: Log,
     pub(super) state: Arc<Mutex<State>>,
-    pub(super) deferred: DeferredCommit<R>,
-    pub(super) proposer: Proposer<R>,
-    pub(super) read_index: ReadIndex<R>,
+    pub(super) deferred: DeferredCommit,
+    pub(super) proposer: Proposer,
+    pub(super) read_index: ReadIndex,
     pub(super) progress: Progress,
     /// The index that an earlier run knew to be committed, or that one of this process has applied.
     pub(super) recovered: u64,
 }
 
-impl<R: Runtime> Instance<R> {
+impl Instance {
     /// Whether the state has everything again that a client may have seen before this instance.
     pub(super) fn has_recovered(&self) -> bool {
         *self.progress.applied.borrow() >= self.recovered
@@ -59,7 +60,7 @@ impl<R: Runtime> Instance<R> {
     }
 }
 
-impl<R: Runtime> Clone for Instance<R> {
+impl Clone for Instance {
     fn clone(&self) -> Self {
         Self {
             raft: self.raft.clone(),
@@ -75,30 +76,30 @@ impl<R: Runtime> Clone for Instance<R> {
 }
 
 /// The instance of a replica, while one runs.
-pub(super) struct CurrentInstance<R: Runtime>(Mutex<Option<Instance<R>>>);
+pub(super) struct CurrentInstance(Mutex<Option<Instance>>);
 
-impl<R: Runtime> CurrentInstance<R> {
+impl CurrentInstance {
     pub(super) fn none() -> Arc<Self> {
         Arc::new(Self(Mutex::new(None)))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Instance<R>>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Instance>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Looks at the instance, if one runs.
-    pub(super) fn with<T>(&self, look: impl FnOnce(&Instance<R>) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, look: impl FnOnce(&Instance) -> T) -> Option<T> {
         self.lock().as_ref().map(look)
     }
 
     /// The handle of openraft, while it runs.
-    pub(super) fn raft(&self) -> Option<NodeRaft<R>> {
+    pub(super) fn raft(&self) -> Option<NodeRaft> {
         self.with(|instance| instance.raft.clone())
     }
 
     /// The handle of openraft, once the rollback check has passed.
-    pub(super) fn checked_raft(&self) -> Option<NodeRaft<R>> {
-        let checked = |instance: &Instance<R>| {
+    pub(super) fn checked_raft(&self) -> Option<NodeRaft> {
+        let checked = |instance: &Instance| {
             let may_vote = instance.log.may_vote();
             may_vote.then(|| instance.raft.clone())
         };
@@ -118,15 +119,15 @@ impl<R: Runtime> CurrentInstance<R> {
     }
 
     /// The metrics that openraft publishes, while it runs.
-    pub(super) fn metrics(&self) -> Option<Metrics<R>> {
+    pub(super) fn metrics(&self) -> Option<Metrics> {
         self.with(|instance| instance.raft.metrics().borrow().clone())
     }
 
     /// Waits until the instance has applied again what an earlier one knew to be committed.
     ///
     /// # Errors
-    /// When that does not come about within `patience`.
-    pub(super) async fn wait_recovered(&self, patience: Duration) -> io::Result<()> {
+    /// When that does not come about within `timeout`.
+    pub(super) async fn wait_recovered(&self, timeout: Duration) -> io::Result<()> {
         let waits = self.with(|instance| {
             let reached = instance.has_recovered();
             (!reached).then(|| (instance.recovered, instance.progress.applied.clone()))
@@ -135,11 +136,11 @@ impl<R: Runtime> CurrentInstance<R> {
         let Some((recovered, mut applied)) = waits.flatten() else {
             return Ok(());
         };
-        R::observe(|| Event::Recovered {
+        runtime::observe(|| Event::Recovered {
             path: "read waited for what was committed before",
         });
         let reached = applied.wait_for(|applied| *applied >= recovered);
-        match timeout::<R, _>(patience, reached).await {
+        match runtime::timeout(timeout, reached).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(io::Error::other("what was committed is not applied yet")),
         }
@@ -147,7 +148,7 @@ impl<R: Runtime> CurrentInstance<R> {
 }
 
 /// Why openraft ended, if it did. After a panic it cannot say so itself: its metrics end.
-fn end_of<R: Runtime>(raft: &NodeRaft<R>) -> Option<String> {
+fn end_of(raft: &NodeRaft) -> Option<String> {
     let mut metrics = raft.metrics();
     let state = metrics.borrow_and_update().running_state.clone();
     match state {

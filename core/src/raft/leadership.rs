@@ -16,9 +16,10 @@ use super::peers::Peers;
 use super::proposer::Pause;
 use super::runtime::RaftInstant;
 use super::types::{Metrics, NodeRaft};
+use crate::event::Event;
 use crate::ids::NodeId;
-use crate::runtime::buggify::stumble;
-use crate::runtime::{Event, Runtime, timeout};
+use crate::runtime;
+use crate::runtime::fault_point;
 
 /// Why leadership was not transferred to the node that was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,17 +39,17 @@ pub enum TransferError {
 }
 
 /// This node's view of who leads, and its way to transfer leadership.
-pub struct Leadership<R: Runtime> {
-    instance: Arc<CurrentInstance<R>>,
-    peers: Arc<Peers<R>>,
+pub struct Leadership {
+    instance: Arc<CurrentInstance>,
+    peers: Arc<Peers>,
     timing: Timing,
     pause: Pause,
 }
 
-impl<R: Runtime> Leadership<R> {
+impl Leadership {
     pub(super) fn new(
-        instance: Arc<CurrentInstance<R>>,
-        peers: Arc<Peers<R>>,
+        instance: Arc<CurrentInstance>,
+        peers: Arc<Peers>,
         timing: Timing,
         pause: Pause,
     ) -> Self {
@@ -67,7 +68,7 @@ impl<R: Runtime> Leadership<R> {
     /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        let leader = |raft: &NodeRaft<R>| raft.metrics().borrow().current_leader;
+        let leader = |raft: &NodeRaft| raft.metrics().borrow().current_leader;
         self.instance
             .with(|instance| leader(&instance.raft))
             .flatten()
@@ -83,7 +84,7 @@ impl<R: Runtime> Leadership<R> {
     #[must_use]
     pub fn silence(&self) -> Duration {
         if !self.is_here() {
-            return R::now() - self.peers.heard_leader();
+            return runtime::now() - self.peers.heard_leader();
         }
         let acked = self.instance.with(|instance| {
             let metrics = instance.raft.metrics();
@@ -117,7 +118,7 @@ impl<R: Runtime> Leadership<R> {
 
     /// Lists the other voters that were heard within two heartbeats, and whether each is level with
     /// the log. None unless this node leads.
-    fn candidates(&self, metrics: &Metrics<R>) -> Vec<(NodeId, bool)> {
+    fn candidates(&self, metrics: &Metrics) -> Vec<(NodeId, bool)> {
         let (ServerState::Leader, Some(replication), Some(heartbeat)) =
             (metrics.state, &metrics.replication, &metrics.heartbeat)
         else {
@@ -152,14 +153,14 @@ impl<R: Runtime> Leadership<R> {
             return Err(TransferError::NotReady);
         }
         let raft = self.instance.raft().ok_or(TransferError::Stopped)?;
-        stumble!(R, "buggify/leadership.heir-chosen");
+        fault_point!("buggify/leadership.heir-chosen");
         raft.trigger()
             .transfer_leader(to)
             .await
             .map_err(|_| TransferError::Stopped)?;
         let mut metrics = raft.metrics();
         let moved = metrics.wait_for(|metrics| metrics.current_leader == Some(to));
-        match timeout::<R, _>(self.timing.request_timeout(), moved).await {
+        match runtime::timeout(self.timing.request_timeout(), moved).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(TransferError::Late),
         }
@@ -174,7 +175,7 @@ impl<R: Runtime> Leadership<R> {
         let raft = self.instance.raft().ok_or(TransferError::NotLeader)?;
         let _pause = self.pause.begin();
         let level = self.wait_for_heir(&raft, |node| node == to);
-        let _checked_again = timeout::<R, _>(self.timing.election().0, level).await;
+        let _checked_again = runtime::timeout(self.timing.election().0, level).await;
         self.move_to(to).await
     }
 
@@ -194,9 +195,9 @@ impl<R: Runtime> Leadership<R> {
     ) -> Option<NodeId> {
         let raft = self.instance.raft()?;
         let _pause = self.pause.begin();
-        let heir = timeout::<R, _>(limit, self.wait_for_heir(&raft, fits)).await;
+        let heir = runtime::timeout(limit, self.wait_for_heir(&raft, fits)).await;
         let heir = heir.ok().flatten()?;
-        stumble!(R, "buggify/leadership.hand-over");
+        fault_point!("buggify/leadership.hand-over");
         raft.trigger().transfer_leader(heir).await.ok()?;
         let mut metrics = raft.metrics();
         let changed = metrics.wait_for(|metrics| {
@@ -204,8 +205,8 @@ impl<R: Runtime> Leadership<R> {
                 .current_leader
                 .is_some_and(|leader| leader != self.me())
         });
-        if matches!(timeout::<R, _>(limit, changed).await, Ok(Ok(_))) {
-            R::observe(|| Event::Recovered {
+        if matches!(runtime::timeout(limit, changed).await, Ok(Ok(_))) {
+            runtime::observe(|| Event::Recovered {
                 path: "leadership transferred",
             });
         }
@@ -215,7 +216,7 @@ impl<R: Runtime> Leadership<R> {
     /// Waits for a voter that fits to be level. None when there is none to wait for.
     async fn wait_for_heir(
         &self,
-        raft: &NodeRaft<R>,
+        raft: &NodeRaft,
         fits: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         let mut metrics = raft.metrics();
@@ -234,6 +235,6 @@ impl<R: Runtime> Leadership<R> {
     }
 }
 
-fn since<R: Runtime>(acked: &RaftInstant<R>) -> Duration {
-    <RaftInstant<R> as openraft_rt::Instant>::now() - *acked
+fn since(acked: &RaftInstant) -> Duration {
+    <RaftInstant as openraft_rt::Instant>::now() - *acked
 }

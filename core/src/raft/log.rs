@@ -34,9 +34,10 @@ use super::log_memory::{Job, Memory, pair};
 use super::log_size::FreeSpace;
 use super::log_writer::write_queue;
 use super::types::{Entry, LogId, Types, Vote};
+use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};
-use crate::runtime::{Event, Instant, Runtime, watch};
+use crate::runtime::{self, Instant, watch};
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// One read for replication, or ahead of the state machine, returns at most this many bytes.
@@ -44,11 +45,11 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The log of a node. Clones share it. When the last one is dropped, the writer ends after what is
 /// queued.
-pub struct Log<R: Runtime> {
-    handle: Arc<Handle<R>>,
+pub struct Log {
+    handle: Arc<Handle>,
 }
 
-impl<R: Runtime> Clone for Log<R> {
+impl Clone for Log {
     fn clone(&self) -> Self {
         Self {
             handle: Arc::clone(&self.handle),
@@ -57,11 +58,11 @@ impl<R: Runtime> Clone for Log<R> {
 }
 
 /// Closes the log when the last [`Log`] is dropped. The writer holds [`LogShared`] only.
-struct Handle<R: Runtime> {
-    shared: Arc<LogShared<R>>,
+struct Handle {
+    shared: Arc<LogShared>,
 }
 
-impl<R: Runtime> Drop for Handle<R> {
+impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.memory().closed = true;
         self.shared.queued.notify_one();
@@ -69,9 +70,9 @@ impl<R: Runtime> Drop for Handle<R> {
 }
 
 /// Shared by the log's clones and its writer.
-pub(super) struct LogShared<R: Runtime> {
+pub(super) struct LogShared {
     pub(super) me: NodeId,
-    memory: Mutex<Memory<R>>,
+    memory: Mutex<Memory>,
     reader: Mutex<JournalReader>,
     /// Wakes the writer.
     pub(super) queued: Notify,
@@ -85,8 +86,8 @@ pub(super) struct LogShared<R: Runtime> {
     pub(super) unwritten: Arc<AtomicUsize>,
 }
 
-impl<R: Runtime> LogShared<R> {
-    pub(super) fn memory(&self) -> MutexGuard<'_, Memory<R>> {
+impl LogShared {
+    pub(super) fn memory(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -95,7 +96,7 @@ pub(super) fn failed(reason: &str) -> io::Error {
     io::Error::other(format!("the log cannot be written: {reason}"))
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Opens the log of the node `me` and starts its writer.
     ///
     /// # Errors
@@ -103,7 +104,7 @@ impl<R: Runtime> Log<R> {
     pub fn open(databases: &Databases, mode: OpenMode, me: NodeId) -> Result<Self, DatabaseError> {
         let (journal, contents) = Journal::open(databases, mode)?;
         let reader = JournalReader::open(databases)?;
-        R::observe(|| Event::LogOpened {
+        runtime::observe(|| Event::LogOpened {
             node: me.0,
             vote: contents.vote.map(|vote| {
                 (
@@ -126,7 +127,7 @@ impl<R: Runtime> Log<R> {
             leaders: Counter::default(),
             unwritten: Arc::default(),
         });
-        drop(R::spawn(write_queue::<R>(
+        drop(runtime::spawn(write_queue(
             Arc::clone(&shared),
             journal,
             checkpointer(databases),
@@ -136,7 +137,7 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory<R>> {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
         self.handle.shared.memory()
     }
 
@@ -225,7 +226,7 @@ impl<R: Runtime> Log<R> {
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         let since = self.memory().waits_since;
-        since.map_or(Duration::ZERO, |since| R::now() - since)
+        since.map_or(Duration::ZERO, |since| runtime::now() - since)
     }
 
     /// How many leaders this log has followed since it was opened.
@@ -235,7 +236,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// How many bytes of entries wait for the disk, now and later. They pile up in memory while the
-    /// disk stands still.
+    /// disk stalls.
     #[must_use]
     pub fn unwritten(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.handle.shared.unwritten)
@@ -317,7 +318,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    fn push(&self, change: impl FnOnce(&mut Memory<R>) -> Job<R>) -> io::Result<()> {
+    fn push(&self, change: impl FnOnce(&mut Memory) -> Job) -> io::Result<()> {
         let mut memory = self.memory();
         if let Some(reason) = &memory.broken {
             return Err(failed(reason));
@@ -327,7 +328,7 @@ impl<R: Runtime> Log<R> {
         let shared = &self.handle.shared;
         shared.unwritten.fetch_add(job.bytes(), Ordering::Relaxed);
         memory.queue.push(job);
-        memory.waits_since.get_or_insert_with(R::now);
+        memory.waits_since.get_or_insert_with(runtime::now);
         drop(memory);
         self.handle.shared.queued.notify_one();
         Ok(())
@@ -339,7 +340,7 @@ impl<R: Runtime> Log<R> {
             return Ok(tail);
         }
         let shared = Arc::clone(&self.handle.shared);
-        let mut entries = R::blocking(move || {
+        let mut entries = runtime::blocking(move || {
             let reader = shared.reader.lock().unwrap_or_else(PoisonError::into_inner);
             reader.read(from..to, max_bytes)
         })
@@ -373,14 +374,14 @@ fn plain(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 /// A range that is read piece by piece.
-struct Pieces<R: Runtime> {
-    log: Log<R>,
+struct Pieces {
+    log: Log,
     rest: Range<u64>,
     read: std::vec::IntoIter<Entry>,
     began: bool,
 }
 
-impl<R: Runtime> Pieces<R> {
+impl Pieces {
     async fn next(mut self) -> io::Result<Option<(Entry, Self)>> {
         if self.read.len() == 0 && self.rest.start < self.rest.end {
             self.read = self
@@ -406,7 +407,7 @@ impl<R: Runtime> Pieces<R> {
     }
 }
 
-impl<R: Runtime> RaftLogReader<Types<R>> for Log<R> {
+impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<B: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: B,
@@ -442,10 +443,10 @@ impl<R: Runtime> RaftLogReader<Types<R>> for Log<R> {
     }
 }
 
-impl<R: Runtime> RaftLogStorage<Types<R>> for Log<R> {
+impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types<R>>, io::Error> {
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
         let memory = self.memory();
         Ok(LogState {
             last_purged_log_id: memory.purged,
@@ -475,7 +476,7 @@ impl<R: Runtime> RaftLogStorage<Types<R>> for Log<R> {
         Ok(self.memory().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, done: IOFlushed<Types<R>>) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, done: IOFlushed<Types>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -506,7 +507,6 @@ mod tests {
     use super::*;
     use crate::raft::journal::{Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
-    use crate::runtime::tokio::TokioRuntime;
 
     fn entry(index: u64) -> Entry {
         Entry {
@@ -523,8 +523,7 @@ mod tests {
             term: 1,
             last: (1, index),
         };
-        let mut log =
-            Log::<TokioRuntime>::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
         log.remember(NodeId(2), position(1));
         log.save_vote(&Vote::new(1, NodeId(1))).await.unwrap();
         // Within the same second, so that no other write takes it along.
@@ -565,8 +564,7 @@ mod tests {
             .write(&[Step::Append(entries.clone())], &Piggyback::default())
             .unwrap();
         drop(journal);
-        let mut log =
-            Log::<TokioRuntime>::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
         let whole: Vec<Entry> = log
             .entries_stream(1..100)
             .await
@@ -591,8 +589,7 @@ mod tests {
     async fn entries_wait_for_the_disk_until_they_are_on_it() {
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let mut log =
-            Log::<TokioRuntime>::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
         let waiting = log.unwritten();
         // On one thread nothing is written before something is waited for.
         let entries: Vec<Entry> = (0..6).map(entry).collect();
@@ -614,8 +611,7 @@ mod tests {
     async fn queued_appends_are_written_in_one_transaction() {
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let mut log =
-            Log::<TokioRuntime>::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
         for index in 0..200 {
             log.append([entry(index)], IOFlushed::noop()).await.unwrap();
         }

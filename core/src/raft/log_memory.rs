@@ -15,8 +15,9 @@ use super::invariants::{Positions, StateProgress};
 use super::journal::{Contents, PeerPosition, Piggyback, Step};
 use super::log_size::LogSize;
 use super::types::{Entry, LogId, Types, Vote, term_of};
+use crate::event::Event;
 use crate::ids::NodeId;
-use crate::runtime::{Event, Instant, Runtime};
+use crate::runtime::Instant;
 
 /// The most bytes of durable entries that stay in memory. Followers that keep up read them next.
 const TAIL_BYTES: usize = 4 << 20;
@@ -26,7 +27,7 @@ const PIGGYBACK_PERIOD: Duration = Duration::from_secs(1);
 /// Counts appends: an index can come twice, after a truncation, a sequence number cannot.
 type Sequence = u64;
 
-pub(super) struct Memory<R: Runtime> {
+pub(super) struct Memory {
     /// Entries that are not durable yet, and durable ones up to [`TAIL_BYTES`], each with the
     /// append that brought it.
     tail: BTreeMap<u64, (Sequence, Entry)>,
@@ -40,7 +41,7 @@ pub(super) struct Memory<R: Runtime> {
     pub(super) peer_positions: BTreeMap<NodeId, PeerPosition>,
     piggyback: Piggyback,
     pub(super) piggyback_due: Instant,
-    pub(super) queue: Vec<Job<R>>,
+    pub(super) queue: Vec<Job>,
     /// Since when something waits for the disk, or since the last write if that was later. None
     /// while nothing waits.
     pub(super) waits_since: Option<Instant>,
@@ -59,13 +60,13 @@ pub(super) struct Memory<R: Runtime> {
 }
 
 /// A step in the queue and whom to tell when it is durable.
-pub(super) enum Job<R: Runtime> {
+pub(super) enum Job {
     Append {
         sequence: Sequence,
         /// The term of the entry before them.
         after: u64,
         entries: Vec<Entry>,
-        done: IOFlushed<Types<R>>,
+        done: IOFlushed<Types>,
     },
     Vote {
         vote: Vote,
@@ -89,7 +90,7 @@ pub(super) enum Job<R: Runtime> {
     },
 }
 
-impl<R: Runtime> Job<R> {
+impl Job {
     pub(super) fn step(&self) -> Option<Step> {
         Some(match self {
             Self::Append { entries, .. } => Step::Append(entries.clone()),
@@ -161,7 +162,7 @@ pub(super) fn pair(id: &LogId) -> (u64, u64) {
     (term_of(id), id.index)
 }
 
-impl<R: Runtime> Memory<R> {
+impl Memory {
     pub(super) fn new(contents: Contents) -> Self {
         let first = contents.purged.map_or(0, |id| id.index + 1);
         let size = contents
@@ -306,7 +307,7 @@ impl<R: Runtime> Memory<R> {
         Err(io::Error::other(format!("log entry {begins} is missing")))
     }
 
-    pub(super) fn append(&mut self, entries: Vec<Entry>, done: IOFlushed<Types<R>>) -> Job<R> {
+    pub(super) fn append(&mut self, entries: Vec<Entry>, done: IOFlushed<Types>) -> Job {
         self.sequence += 1;
         let after = self.last.as_ref().map_or(0, term_of);
         for entry in &entries {
@@ -333,7 +334,7 @@ impl<R: Runtime> Memory<R> {
         &mut self,
         last: Option<LogId>,
         done: oneshot::Sender<io::Result<()>>,
-    ) -> Job<R> {
+    ) -> Job {
         let from = last.map_or(0, |id| id.index + 1);
         let gone = self.tail.split_off(&from);
         self.tail_bytes -= gone
@@ -346,7 +347,7 @@ impl<R: Runtime> Memory<R> {
         Job::Truncate { from, done }
     }
 
-    pub(super) fn purge(&mut self, to: LogId) -> Job<R> {
+    pub(super) fn purge(&mut self, to: LogId) -> Job {
         let kept = self.tail.split_off(&(to.index + 1));
         self.tail_bytes = kept.values().map(|(_, entry)| entry.payload.weight()).sum();
         self.tail = kept;
@@ -369,7 +370,7 @@ impl<R: Runtime> Memory<R> {
     }
 
     /// Takes all that waits to be written at `now`, if something does.
-    pub(super) fn take_queue(&mut self, now: Instant) -> Option<(Vec<Job<R>>, Piggyback)> {
+    pub(super) fn take_queue(&mut self, now: Instant) -> Option<(Vec<Job>, Piggyback)> {
         if self.queue.is_empty() {
             return None;
         }
@@ -378,7 +379,7 @@ impl<R: Runtime> Memory<R> {
     }
 
     /// Notes that `jobs` are on the disk.
-    pub(super) fn note_written(&mut self, jobs: &[Job<R>]) {
+    pub(super) fn note_written(&mut self, jobs: &[Job]) {
         let sequences = jobs.iter().filter_map(|job| match job {
             Job::Append { sequence, .. } => Some(*sequence),
             _ => None,
@@ -402,7 +403,6 @@ impl<R: Runtime> Memory<R> {
 mod tests {
     use super::*;
     use crate::raft::types::{Payload, log_id};
-    use crate::runtime::tokio::TokioRuntime;
     use crate::state::Applied;
 
     fn entry(index: u64) -> Entry {
@@ -413,7 +413,7 @@ mod tests {
     }
 
     /// A log of the entries up to 20, all of them on the disk, purged up to 10 or not at all.
-    fn memory(purged: Option<u64>) -> Memory<TokioRuntime> {
+    fn memory(purged: Option<u64>) -> Memory {
         Memory::new(Contents {
             vote: None,
             last: Some(log_id(1, 20)),
@@ -465,7 +465,7 @@ mod tests {
     }
 
     /// The log of a state that was found at entry 12, and nothing is known to be committed.
-    fn enforced() -> (Memory<TokioRuntime>, StateProgress) {
+    fn enforced() -> (Memory, StateProgress) {
         let state = StateProgress::found(applied(12));
         let mut memory = memory(Some(10));
         memory.enforce_invariants(state.clone());

@@ -6,20 +6,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::journal::{Journal, Piggyback, Step};
 use super::log::{LogShared, failed};
 use super::log_memory::Job;
-use crate::runtime::buggify::stumble;
-use crate::runtime::{Event, Runtime, Worker};
+use crate::event::Event;
+use crate::runtime::fault_point;
+use crate::runtime::{self, Worker};
 use crate::storage::sqlite::{Checkpointer, DatabaseError};
 
 /// Bytes of entries after which a checkpoint moves the write-ahead log into the database.
 const CHECKPOINT_BYTES: usize = 2 << 20;
 
 /// Writes what is queued until the log is closed and the queue is empty, or until the first error.
-pub(super) async fn write_queue<R: Runtime>(
-    shared: Arc<LogShared<R>>,
+pub(super) async fn write_queue(
+    shared: Arc<LogShared>,
     journal: Journal,
     checkpointer: Checkpointer,
 ) {
-    let (writer, cleaner) = (R::worker("log-writer"), R::worker("log-checkpoint"));
+    let (writer, cleaner) = (
+        runtime::worker("log-writer"),
+        runtime::worker("log-checkpoint"),
+    );
     let (journal, checkpointer) = (
         Arc::new(Mutex::new(journal)),
         Arc::new(Mutex::new(checkpointer)),
@@ -34,13 +38,13 @@ pub(super) async fn write_queue<R: Runtime>(
     while let Some((jobs, piggyback)) = next_write(&shared).await {
         for job in &jobs {
             if let Job::Truncate { from, .. } = job {
-                R::observe(|| Event::LogTruncated { from: *from });
+                runtime::observe(|| Event::LogTruncated { from: *from });
             }
         }
-        stumble!(R, "buggify/log.taken");
+        fault_point!("buggify/log.taken");
         unmoved += jobs.iter().map(Job::bytes).sum::<usize>();
         let steps: Vec<Step> = jobs.iter().filter_map(Job::step).collect();
-        let began = R::now();
+        let began = runtime::now();
         let written = {
             let journal = Arc::clone(&journal);
             writer
@@ -52,26 +56,26 @@ pub(super) async fn write_queue<R: Runtime>(
                 })
                 .await
         };
-        let took = R::now() - began;
+        let took = runtime::now() - began;
         shared.sync_times.observe(took);
         shared.sync_micros.store(
             u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
             Ordering::Relaxed,
         );
-        stumble!(R, "buggify/log.written");
+        fault_point!("buggify/log.written");
         if !finish(&shared, jobs, written) {
             return;
         }
         if nearly_moved.swap(false, Ordering::Relaxed) {
-            move_pages::<R>(&writer, &checkpointer).await;
+            move_pages(&writer, &checkpointer).await;
         }
         if unmoved >= CHECKPOINT_BYTES {
             unmoved = 0;
             let (cleaner, checkpointer) = (cleaner.clone(), Arc::clone(&checkpointer));
             let nearly_moved = Arc::clone(&nearly_moved);
             // In order on its own worker, beside the next writes.
-            drop(R::spawn(async move {
-                move_pages::<R>(&cleaner, &checkpointer).await;
+            drop(runtime::spawn(async move {
+                move_pages(&cleaner, &checkpointer).await;
                 nearly_moved.store(true, Ordering::Relaxed);
             }));
         }
@@ -80,7 +84,7 @@ pub(super) async fn write_queue<R: Runtime>(
 
 /// Moves the write-ahead log into the database. After an error the next write is refused, which
 /// ends this instance.
-async fn move_pages<R: Runtime>(worker: &R::Worker, checkpointer: &Arc<Mutex<Checkpointer>>) {
+async fn move_pages(worker: &Worker, checkpointer: &Arc<Mutex<Checkpointer>>) {
     let checkpointer = Arc::clone(checkpointer);
     let moved = worker.run(move || {
         checkpointer
@@ -94,11 +98,11 @@ async fn move_pages<R: Runtime>(worker: &R::Worker, checkpointer: &Arc<Mutex<Che
 }
 
 /// Waits until something is queued and takes all of it. None when the log is closed.
-async fn next_write<R: Runtime>(shared: &LogShared<R>) -> Option<(Vec<Job<R>>, Piggyback)> {
+async fn next_write(shared: &LogShared) -> Option<(Vec<Job>, Piggyback)> {
     loop {
         {
             let mut memory = shared.memory();
-            if let Some(taken) = memory.take_queue(R::now()) {
+            if let Some(taken) = memory.take_queue(runtime::now()) {
                 return Some(taken);
             }
             if memory.closed {
@@ -111,11 +115,7 @@ async fn next_write<R: Runtime>(shared: &LogShared<R>) -> Option<(Vec<Job<R>>, P
 
 /// Notes what is durable and wakes the tasks that wait for it. Answers false when the log is broken
 /// from now on.
-fn finish<R: Runtime>(
-    shared: &LogShared<R>,
-    jobs: Vec<Job<R>>,
-    written: Result<(), DatabaseError>,
-) -> bool {
+fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>) -> bool {
     let broken = written.err().map(|error| error.to_string());
     let mut jobs = jobs;
     {
@@ -129,16 +129,16 @@ fn finish<R: Runtime>(
         } else {
             memory.note_written(&jobs);
         }
-        memory.waits_since = (!memory.queue.is_empty()).then(R::now);
+        memory.waits_since = (!memory.queue.is_empty()).then(runtime::now);
     }
     let written = jobs.iter().map(Job::bytes).sum();
     shared.unwritten.fetch_sub(written, Ordering::Relaxed);
     for job in jobs {
-        if R::OBSERVED
+        if runtime::is_observed()
             && broken.is_none()
             && let Some(event) = job.event()
         {
-            R::observe(|| event);
+            runtime::observe(|| event);
         }
         if broken.is_none()
             && let Job::Vote { vote, .. } = &job
@@ -152,7 +152,7 @@ fn finish<R: Runtime>(
             if vote.leader_id.voted_for == shared.me {
                 // The entries that the log held at the election stand before the vote in the queue,
                 // so it has been observed by now.
-                R::observe(|| Event::Led { term });
+                runtime::observe(|| Event::Led { term });
             }
         }
         job.complete(

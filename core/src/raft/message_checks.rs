@@ -11,20 +11,19 @@ use super::convert::{self, LAST_NUMBER};
 use super::types::{Entry, LogId, Types, Vote, term_of};
 use crate::ids::NodeId;
 use crate::proto::peer;
-use crate::runtime::Runtime;
 
 /// An append from the wire. `own` is the vote that this node holds.
 ///
 /// # Errors
 /// When something is missing, a number is larger than the log can store, or entries do not follow
 /// one another.
-pub(super) fn append_in<R: Runtime>(
+pub(super) fn append_in(
     leader: NodeId,
     message: &peer::AppendRequest,
     own: Option<&Vote>,
-) -> io::Result<AppendEntriesRequest<Types<R>>> {
+) -> io::Result<AppendEntriesRequest<Types>> {
     let entries = message.entries.iter().map(convert::entry_in);
-    let append = AppendEntriesRequest::<Types<R>> {
+    let append = AppendEntriesRequest::<Types> {
         vote: convert::leaders_vote(message.vote.as_ref(), own, leader)?,
         prev_log_id: message.previous.as_ref().map(convert::log_id_in),
         entries: entries.collect::<Result<_, _>>()?,
@@ -108,11 +107,11 @@ fn check_follow(term: u64, previous: Option<LogId>, entries: &[Entry]) -> io::Re
 ///
 /// # Errors
 /// When something is missing, a number is too large, or the vote is not for the candidate itself.
-pub(super) fn vote_in<R: Runtime>(
+pub(super) fn vote_in(
     candidate: NodeId,
     message: &peer::VoteRequest,
     own: Option<&Vote>,
-) -> io::Result<VoteRequest<Types<R>>> {
+) -> io::Result<VoteRequest<Types>> {
     Ok(VoteRequest {
         vote: convert::candidates_vote(message.vote.as_ref(), own, candidate)?,
         last_log_id: convert::numbered(message.last.as_ref())?,
@@ -132,7 +131,6 @@ mod tests {
     use super::*;
     use crate::proto::store;
     use crate::raft::types;
-    use crate::runtime::tokio::TokioRuntime;
 
     /// Whether entries of these terms and indexes are taken behind `previous` from the leader of
     /// term 5.
@@ -154,7 +152,7 @@ mod tests {
                 .collect(),
             ..peer::AppendRequest::default()
         };
-        let append = append_in::<TokioRuntime>(NodeId(1), &message, None);
+        let append = append_in(NodeId(1), &message, None);
         if let Ok(append) = &append {
             assert_eq!(append.entries.len(), entries.len());
         }
@@ -230,7 +228,7 @@ mod tests {
                 }),
                 ..peer::AppendRequest::default()
             };
-            append_in::<TokioRuntime>(NodeId(1), &message, None).is_ok()
+            append_in(NodeId(1), &message, None).is_ok()
         };
         assert!(taken(5, (5, LAST_NUMBER)) && taken(LAST_NUMBER, (5, 7)));
         assert!(!taken(LAST_NUMBER + 1, (5, 7)));
@@ -250,7 +248,7 @@ mod tests {
                 }),
                 ..peer::VoteRequest::default()
             };
-            vote_in::<TokioRuntime>(NodeId(1), &message, None).is_ok()
+            vote_in(NodeId(1), &message, None).is_ok()
         };
         assert!(asked(LAST_NUMBER, (5, LAST_NUMBER)));
         assert!(!asked(LAST_NUMBER + 1, (5, 7)));
@@ -335,7 +333,7 @@ mod tests {
             let Ok(message) = peer::AppendRequest::decode(bytes.as_slice()) else {
                 return Ok(());
             };
-            if let Ok(append) = append_in::<TokioRuntime>(NodeId(1), &message, None) {
+            if let Ok(append) = append_in(NodeId(1), &message, None) {
                 let term = append.vote.leader_id.term;
                 prop_assert!(term <= LAST_NUMBER && append.vote.leader_id.voted_for == NodeId(1));
                 let mut before = append.prev_log_id;
@@ -350,7 +348,7 @@ mod tests {
             }
             // The same numbers, as others would send them.
             let vote = peer::VoteRequest { route: None, vote: message.vote, last: message.previous, leadership_transfer: false };
-            if let Ok(vote) = vote_in::<TokioRuntime>(NodeId(1), &vote, None) {
+            if let Ok(vote) = vote_in(NodeId(1), &vote, None) {
                 prop_assert!(vote.last_log_id.is_none_or(|last| last.index <= LAST_NUMBER));
             }
             let stored = message.previous.zip(message.entries.into_iter().find_map(|entry| entry.membership));

@@ -39,7 +39,7 @@
 //! | `instance.rs` | the running openraft instance |
 //! | `stores.rs` | the two databases of a replica, and how they are opened |
 //! | `upkeep.rs` | removes from log and state what is no longer needed |
-//! | `trouble.rs` | why a node takes no writes |
+//! | `problem.rs` | why a node takes no writes |
 //! | `replica.rs` | all of it together, as something that can end and start again |
 
 pub mod append_stream;
@@ -61,6 +61,7 @@ mod log_writer;
 mod message_checks;
 mod observe;
 pub mod peers;
+pub mod problem;
 pub mod proposer;
 mod reachability;
 pub mod read_index;
@@ -75,6 +76,5 @@ pub mod runtime;
 pub mod snapshot;
 pub mod state_machine;
 pub mod stores;
-pub mod trouble;
 pub mod types;
 pub mod upkeep;

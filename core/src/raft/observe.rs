@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use crate::event::Event;
 use crate::proto::store::{Command, LeaseTimeLeft, LogId, Membership, command::Body};
-use crate::runtime::Event;
 use crate::state::{Response, State, SystemResponse};
 
 /// The least number of entries between two digests.

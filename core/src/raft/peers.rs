@@ -13,19 +13,19 @@ use crate::metrics::{Histogram, ROUND_TRIP_SECONDS};
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{ReportRequest, ReportResponse};
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::{self, Instant};
 use crate::tls::handshake::NodeTls;
 use crate::transport::{Channel, ChannelOptions, PEER_MESSAGE_BYTES, Windows};
 
 /// A client of a peer's service.
-pub type Client<R> = PeerClient<Channel<R>>;
+pub type Client = PeerClient<Channel>;
 
 /// The nodes that this one talks to. Their addresses are those of the newest member view.
-pub struct Peers<R: Runtime> {
+pub struct Peers {
     identity: Identity,
     options: ChannelOptions,
-    tls: NodeTls<R>,
-    channels: Mutex<BTreeMap<(NodeId, Purpose), Channel<R>>>,
+    tls: NodeTls,
+    channels: Mutex<BTreeMap<(NodeId, Purpose), Channel>>,
     reachability: Mutex<BTreeMap<NodeId, Reachability>>,
     /// How long heartbeats and their answers were on their way.
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
@@ -43,13 +43,13 @@ enum Purpose {
 }
 
 /// A call to a peer. Dropped without an outcome, it was given up.
-pub(super) struct Call<R: Runtime> {
-    peers: Arc<Peers<R>>,
+pub(super) struct Call {
+    peers: Arc<Peers>,
     node: NodeId,
     ended: bool,
 }
 
-impl<R: Runtime> Call<R> {
+impl Call {
     /// Notes how the call ended.
     pub(super) fn end<T>(mut self, outcome: &Result<T, Status>) {
         self.ended = true;
@@ -59,7 +59,7 @@ impl<R: Runtime> Call<R> {
     }
 }
 
-impl<R: Runtime> Drop for Call<R> {
+impl Drop for Call {
     fn drop(&mut self) {
         if !self.ended {
             self.peers.note_call(self.node, Some("no answer in time"));
@@ -67,20 +67,20 @@ impl<R: Runtime> Drop for Call<R> {
     }
 }
 
-impl<R: Runtime> Peers<R> {
-    /// Talks to others as the node `identity`. `patience` bounds a dial and the silence on a
+impl Peers {
+    /// Talks to others as the node `identity`. `timeout` bounds a dial and the silence on a
     /// connection.
     #[must_use]
-    pub fn new(identity: Identity, tls: NodeTls<R>, patience: Duration) -> Self {
+    pub fn new(identity: Identity, tls: NodeTls, timeout: Duration) -> Self {
         Self {
             identity,
             options: ChannelOptions {
-                connect_timeout: patience,
-                call_timeout: patience * 4,
-                keepalive_interval: patience * 4,
-                keepalive_timeout: patience * 2,
-                rest_min: patience / 8,
-                rest_max: patience,
+                connect_timeout: timeout,
+                call_timeout: timeout * 4,
+                keepalive_interval: timeout * 4,
+                keepalive_timeout: timeout * 2,
+                backoff_min: timeout / 8,
+                backoff_max: timeout,
             },
             tls,
             channels: Mutex::default(),
@@ -98,11 +98,11 @@ impl<R: Runtime> Peers<R> {
 
     /// The keys and certificates by which this node and its peers authenticate each other.
     #[must_use]
-    pub fn tls(&self) -> &NodeTls<R> {
+    pub fn tls(&self) -> &NodeTls {
         &self.tls
     }
 
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Purpose), Channel<R>>> {
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Purpose), Channel>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -148,7 +148,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Begins a call whose outcome says whether `node` answers.
-    pub(super) fn call(self: &Arc<Self>, node: NodeId) -> Call<R> {
+    pub(super) fn call(self: &Arc<Self>, node: NodeId) -> Call {
         Call {
             peers: Arc::clone(self),
             node,
@@ -157,11 +157,11 @@ impl<R: Runtime> Peers<R> {
     }
 
     fn note_call(&self, node: NodeId, failure: Option<&str>) {
-        let patience = self.options.call_timeout;
+        let timeout = self.options.call_timeout;
         let noted = self.reachability().entry(node).or_default().note(
             failure.is_none(),
-            R::now(),
-            patience,
+            runtime::now(),
+            timeout,
         );
         let Some(change) = noted else {
             return;
@@ -198,7 +198,7 @@ impl<R: Runtime> Peers<R> {
 
     /// A client of `node`. It dials when it is used, at the address that is known then.
     #[must_use]
-    pub fn client(&self, node: NodeId) -> Client<R> {
+    pub fn client(&self, node: NodeId) -> Client {
         PeerClient::new(self.channel(node))
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
@@ -228,23 +228,23 @@ impl<R: Runtime> Peers<R> {
 
     /// A client of the membership service at `node`.
     #[must_use]
-    pub fn membership(&self, node: NodeId) -> MembershipClient<Channel<R>> {
+    pub fn membership(&self, node: NodeId) -> MembershipClient<Channel> {
         MembershipClient::new(self.channel(node))
     }
 
     /// The channel for this node's own calls to `node`.
     #[must_use]
-    pub fn channel(&self, node: NodeId) -> Channel<R> {
+    pub fn channel(&self, node: NodeId) -> Channel {
         self.channel_for(node, Purpose::Own)
     }
 
     /// A channel to `node` for requests of clients. Each `number` has a connection of its own.
     #[must_use]
-    pub fn forwarding_channel(&self, node: NodeId, number: usize) -> Channel<R> {
+    pub fn forwarding_channel(&self, node: NodeId, number: usize) -> Channel {
         self.channel_for(node, Purpose::Forwarding(number))
     }
 
-    fn channel_for(&self, node: NodeId, purpose: Purpose) -> Channel<R> {
+    fn channel_for(&self, node: NodeId, purpose: Purpose) -> Channel {
         let open = || {
             let (dial, options) = (self.tls.dial(node), self.options.clone());
             match purpose {

@@ -29,9 +29,9 @@ use crate::ids::NodeId;
 use crate::metrics::Counter;
 use crate::proto::peer::{self, propose_outcome};
 use crate::proto::store::{self, command::Body};
-use crate::runtime::{Instant, Runtime, timeout};
+use crate::runtime::{self, Instant};
 use crate::state::{Response, check};
-use crate::transport::{ANSWER_BYTES, was_not_sent};
+use crate::transport::{RESPONSE_BYTES, was_not_sent};
 
 /// The log id of a command that is in no log yet.
 const NOWHERE: store::LogId = store::LogId { term: 0, index: 0 };
@@ -48,7 +48,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const BATCH_COMMANDS: usize = 512;
 /// The most bytes of answers to a peer's batch, which are one message. Further answers are left
 /// out, and the peer hears that their outcome is unknown.
-const BATCH_ANSWER_BYTES: usize = 64 << 20;
+const BATCH_RESPONSE_BYTES: usize = 64 << 20;
 /// The most batches on their way at a time. More would keep them small, and fewer would wait for
 /// each other's fsyncs.
 const BATCHES: usize = 4;
@@ -80,11 +80,11 @@ pub enum ProposeError {
 }
 
 /// The way into the log.
-pub struct Proposer<R: Runtime> {
-    shared: Arc<ProposerShared<R>>,
+pub struct Proposer {
+    shared: Arc<ProposerShared>,
 }
 
-impl<R: Runtime> Clone for Proposer<R> {
+impl Clone for Proposer {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -92,14 +92,14 @@ impl<R: Runtime> Clone for Proposer<R> {
     }
 }
 
-struct ProposerShared<R: Runtime> {
-    raft: NodeRaft<R>,
-    peers: Arc<Peers<R>>,
+struct ProposerShared {
+    raft: NodeRaft,
+    peers: Arc<Peers>,
     disk: FullDisk,
     pause: Pause,
     bounds: Bounds,
     lane: Mutex<Lane>,
-    patience: Duration,
+    timeout: Duration,
     /// The time between two attempts to reach a leader.
     rest: Duration,
     failed: Counter,
@@ -195,17 +195,17 @@ impl Bounds {
     }
 }
 
-impl<R: Runtime> Proposer<R> {
-    /// Makes the proposer of a running Raft. After `patience` the outcome of a command is unknown.
+impl Proposer {
+    /// Makes the proposer of a running Raft. After `timeout` the outcome of a command is unknown.
     /// Between two attempts to reach a leader it waits for `rest`.
     #[must_use]
     pub fn new(
-        raft: NodeRaft<R>,
-        peers: Arc<Peers<R>>,
+        raft: NodeRaft,
+        peers: Arc<Peers>,
         disk: FullDisk,
         unwritten: Arc<AtomicUsize>,
         pause: Pause,
-        patience: Duration,
+        timeout: Duration,
         rest: Duration,
     ) -> Self {
         Self {
@@ -216,7 +216,7 @@ impl<R: Runtime> Proposer<R> {
                 pause,
                 bounds: Bounds::new(unwritten),
                 lane: Mutex::default(),
-                patience,
+                timeout,
                 rest,
                 failed: Counter::default(),
             }),
@@ -249,7 +249,7 @@ impl<R: Runtime> Proposer<R> {
     }
 
     async fn carry_out(&self, command: &store::Command) -> Result<Response, ProposeError> {
-        let is_admitted = self.shared.disk.admits::<R>(command).await;
+        let is_admitted = self.shared.disk.admits(command).await;
         let is_revocation = matches!(command.body, Some(Body::LeaseRevoke(_)));
         let command = Bytes::from(command.encode_to_vec());
         // A command that the replicas could not decode must never come into the log: it would end
@@ -265,7 +265,7 @@ impl<R: Runtime> Proposer<R> {
             }
             reserved => (reserved?, false),
         };
-        let deadline = R::now() + self.shared.patience;
+        let deadline = runtime::now() + self.shared.timeout;
         let (answer, answered) = oneshot::channel();
         let command = Waiting {
             command,
@@ -281,8 +281,8 @@ impl<R: Runtime> Proposer<R> {
         ProposerShared::start_batch(&self.shared);
         // The batch may report only after the deadline that it never sent the command, so this
         // waits a moment longer.
-        let limit = self.shared.patience + self.shared.rest * 2;
-        match timeout::<R, _>(limit, answered).await {
+        let limit = self.shared.timeout + self.shared.rest * 2;
+        match runtime::timeout(limit, answered).await {
             Ok(Ok(outcome)) => outcome,
             // The lane ended with its node, or the command is still on its way.
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
@@ -292,7 +292,7 @@ impl<R: Runtime> Proposer<R> {
     /// Proposes commands that a peer sent here, if this node leads. That peer may run a newer
     /// version. If one of its commands is not known here, none of the batch is taken.
     pub async fn propose_here(&self, commands: Vec<Bytes>) -> Vec<Result<Response, ProposeError>> {
-        let refused = self.shared.disk.refused::<R>(&commands).await;
+        let refused = self.shared.disk.refused(&commands).await;
         if refused.is_empty() {
             return self.propose_all(commands).await;
         }
@@ -324,10 +324,10 @@ impl<R: Runtime> Proposer<R> {
             Ok(reservation) => reservation,
             Err(error) => return vec![Err(error); count],
         };
-        let deadline = R::now() + self.shared.patience;
+        let deadline = runtime::now() + self.shared.timeout;
         let (mut outcomes, mut bytes) = (Vec::with_capacity(count), 0);
         let answer = |outcome: Result<Response, ProposeError>| {
-            let fits = bytes < BATCH_ANSWER_BYTES;
+            let fits = bytes < BATCH_RESPONSE_BYTES;
             bytes += outcome.as_ref().map_or(0, Response::weight);
             outcomes.push(if fits {
                 outcome
@@ -341,7 +341,7 @@ impl<R: Runtime> Proposer<R> {
     }
 }
 
-impl<R: Runtime> ProposerShared<R> {
+impl ProposerShared {
     fn lane(&self) -> MutexGuard<'_, Lane> {
         self.lane.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -355,7 +355,7 @@ impl<R: Runtime> ProposerShared<R> {
             }
             lane.batches += 1;
         }
-        drop(R::spawn(Arc::clone(shared).run_batches()));
+        drop(runtime::spawn(Arc::clone(shared).run_batches()));
     }
 
     /// Batch after batch until nothing waits.
@@ -378,7 +378,7 @@ impl<R: Runtime> ProposerShared<R> {
     /// their deadline.
     async fn carry(&self, mut batch: Vec<Waiting>) {
         loop {
-            let now = R::now();
+            let now = runtime::now();
             batch.retain(|waiting| !waiting.answer.is_closed());
             let (late, live): (Vec<_>, Vec<_>) = batch
                 .into_iter()
@@ -417,7 +417,7 @@ impl<R: Runtime> ProposerShared<R> {
             if batch.is_empty() {
                 return;
             }
-            R::sleep(self.rest).await;
+            runtime::sleep(self.rest).await;
         }
     }
 
@@ -433,7 +433,7 @@ impl<R: Runtime> ProposerShared<R> {
             (0..left).for_each(|_| answer(Err(ProposeError::NotLeader(None))));
             return;
         }
-        let written = timeout::<R, _>(deadline - R::now(), async {
+        let written = runtime::timeout(deadline - runtime::now(), async {
             let proposals = commands.into_iter().map(Proposal);
             let Ok(mut answers) = self.raft.client_write_many(proposals).await else {
                 return;
@@ -470,9 +470,9 @@ impl<R: Runtime> ProposerShared<R> {
         let count = commands.len();
         let route = Some(self.peers.identity().route(leader));
         let mut request = Request::new(peer::ProposeRequest { route, commands });
-        request.set_timeout(deadline - R::now());
+        request.set_timeout(deadline - runtime::now());
         let client = self.peers.client(leader);
-        let mut client = client.max_decoding_message_size(ANSWER_BYTES);
+        let mut client = client.max_decoding_message_size(RESPONSE_BYTES);
         let mut outcomes: Vec<_> = match client.propose(request).await {
             Ok(answer) => answer
                 .into_inner()

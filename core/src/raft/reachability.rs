@@ -20,7 +20,7 @@ pub(super) struct Reachability {
 /// A change that is worth a line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The peer has not answered for as long as the patience lasts.
+    /// The peer has not answered for as long as the timeout lasts.
     Lost,
     /// The peer answers again.
     Back,
@@ -32,7 +32,7 @@ impl Reachability {
         &mut self,
         answered: bool,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Change> {
         if answered {
             self.failing_since = None;
@@ -40,7 +40,7 @@ impl Reachability {
         }
         self.failures += 1;
         let since = *self.failing_since.get_or_insert(now);
-        if self.logged || now - since < patience {
+        if self.logged || now - since < timeout {
             return None;
         }
         self.logged = true;

@@ -3,7 +3,7 @@
 //! The leader confirms with a quorum that it still leads, and names its commit index. This is
 //! ReadIndex, from section 6.4 of Ongaro's thesis. A read on any node asks for that index and waits
 //! until its own state has it. Leader leases are not used: in this openraft a restarted follower
-//! forgets the lease it gave, and the clock of a suspended machine stands still.
+//! forgets the lease it gave, and the clock of a suspended machine stalls.
 //!
 //! Confirming costs a round of messages, so reads share it. Those that arrive while a round is on
 //! its way wait for the *next* one, which begins after they came, and all of them take its answer.
@@ -21,8 +21,8 @@ use super::peers::Peers;
 use super::types::NodeRaft;
 use crate::ids::NodeId;
 use crate::proto::peer::{self, read_index_response};
-use crate::runtime::buggify::{fails, stumble};
-use crate::runtime::{Runtime, timeout, watch};
+use crate::runtime::{self, watch};
+use crate::runtime::{fails, fault_point};
 
 /// Why there is no read index.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,11 +42,11 @@ pub enum ReadError {
 }
 
 /// Gets read indexes, one round of messages for many reads.
-pub struct ReadIndex<R: Runtime> {
-    shared: Arc<ReadIndexShared<R>>,
+pub struct ReadIndex {
+    shared: Arc<ReadIndexShared>,
 }
 
-impl<R: Runtime> Clone for ReadIndex<R> {
+impl Clone for ReadIndex {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -54,12 +54,12 @@ impl<R: Runtime> Clone for ReadIndex<R> {
     }
 }
 
-struct ReadIndexShared<R: Runtime> {
-    raft: NodeRaft<R>,
-    peers: Arc<Peers<R>>,
+struct ReadIndexShared {
+    raft: NodeRaft,
+    peers: Arc<Peers>,
     applied: watch::Receiver<u64>,
     /// How long a read may wait in all.
-    patience: Duration,
+    timeout: Duration,
     /// The time between two attempts while there is no leader.
     pause: Duration,
     rounds: Mutex<Rounds>,
@@ -74,14 +74,14 @@ struct Rounds {
     running: bool,
 }
 
-impl<R: Runtime> ReadIndex<R> {
+impl ReadIndex {
     /// Serves a running Raft. `applied` is the index up to which this node's state has come.
     #[must_use]
     pub fn new(
-        raft: NodeRaft<R>,
-        peers: Arc<Peers<R>>,
+        raft: NodeRaft,
+        peers: Arc<Peers>,
         applied: watch::Receiver<u64>,
-        patience: Duration,
+        timeout: Duration,
         pause: Duration,
     ) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl<R: Runtime> ReadIndex<R> {
                 raft,
                 peers,
                 applied,
-                patience,
+                timeout,
                 pause,
                 rounds: Mutex::default(),
             }),
@@ -101,14 +101,14 @@ impl<R: Runtime> ReadIndex<R> {
     /// # Errors
     /// When no leader with a quorum was found in time, or applying took too long.
     pub async fn pass(&self) -> Result<(), ReadError> {
-        let deadline = R::now() + self.shared.patience;
-        let index = self.index(deadline - R::now()).await?;
+        let deadline = runtime::now() + self.shared.timeout;
+        let index = self.index(deadline - runtime::now()).await?;
         if *self.shared.applied.borrow() >= index {
             return Ok(());
         }
         let mut applied = self.shared.applied.clone();
-        let reached = timeout::<R, _>(
-            deadline - R::now(),
+        let reached = runtime::timeout(
+            deadline - runtime::now(),
             applied.wait_for(|applied| *applied >= index),
         )
         .await;
@@ -126,9 +126,9 @@ impl<R: Runtime> ReadIndex<R> {
             !std::mem::replace(&mut rounds.running, true)
         };
         if start {
-            drop(R::spawn(Arc::clone(&self.shared).run_rounds()));
+            drop(runtime::spawn(Arc::clone(&self.shared).run_rounds()));
         }
-        match timeout::<R, _>(limit, answer).await {
+        match runtime::timeout(limit, answer).await {
             Ok(Ok(index)) => index,
             // The task that ran the rounds ended with its node.
             Ok(Err(_)) | Err(_) => Err(ReadError::NoLeader),
@@ -141,7 +141,7 @@ impl<R: Runtime> ReadIndex<R> {
     }
 }
 
-impl<R: Runtime> ReadIndexShared<R> {
+impl ReadIndexShared {
     fn rounds(&self) -> MutexGuard<'_, Rounds> {
         self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -167,27 +167,27 @@ impl<R: Runtime> ReadIndexShared<R> {
 
     /// Asks the leader until there is an answer, the time is over, or no read waits any more.
     async fn find_index(&self, readers: &[Reader]) -> Result<u64, ReadError> {
-        let deadline = R::now() + self.patience;
+        let deadline = runtime::now() + self.timeout;
         loop {
             let answer = match self.raft.current_leader().await {
                 Some(leader) if leader == self.peers.identity().node => self.index_here().await,
                 Some(leader) => self.index_from(leader).await,
                 None => Err(ReadError::NoLeader),
             };
-            let over =
-                R::now() + self.pause >= deadline || readers.iter().all(oneshot::Sender::is_closed);
+            let over = runtime::now() + self.pause >= deadline
+                || readers.iter().all(oneshot::Sender::is_closed);
             match answer {
                 Ok(index) => return Ok(index),
                 Err(error) if over => return Err(error),
-                Err(_) => R::sleep(self.pause).await,
+                Err(_) => runtime::sleep(self.pause).await,
             }
         }
     }
 
     async fn index_here(&self) -> Result<u64, ReadError> {
         let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        stumble!(R, "buggify/read.index-named");
-        if fails!(R, "buggify/read.unsure") {
+        fault_point!("buggify/read.index-named");
+        if fails!("buggify/read.unsure") {
             return Err(ReadError::NoQuorum);
         }
         match linearizer {
@@ -206,7 +206,7 @@ impl<R: Runtime> ReadIndexShared<R> {
         let route = Some(self.peers.identity().route(leader));
         let mut request = Request::new(peer::ReadIndexRequest { route });
         // The timeout is short: a leader that is cut off must not use up the reader's whole time.
-        request.set_timeout(self.patience / 8);
+        request.set_timeout(self.timeout / 8);
         let answer = self
             .peers
             .client(leader)

@@ -10,17 +10,18 @@ use prost::Message as _;
 
 use super::instance::CurrentInstance;
 use super::types::{Payload, StoredMembership};
+use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::store;
-use crate::runtime::{Event, Runtime};
+use crate::runtime;
 
 /// Changes who votes and who receives the log.
-pub struct Reconfigure<R: Runtime> {
-    instance: Arc<CurrentInstance<R>>,
+pub struct Reconfigure {
+    instance: Arc<CurrentInstance>,
 }
 
-impl<R: Runtime> Reconfigure<R> {
-    pub(super) fn new(instance: Arc<CurrentInstance<R>>) -> Self {
+impl Reconfigure {
+    pub(super) fn new(instance: Arc<CurrentInstance>) -> Self {
         Self { instance }
     }
 
@@ -73,7 +74,7 @@ impl<R: Runtime> Reconfigure<R> {
         command: &store::Command,
         expected: &StoredMembership,
     ) -> Result<(), String> {
-        R::observe(|| Event::Recovered {
+        runtime::observe(|| Event::Recovered {
             path: "joint configuration finished",
         });
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());

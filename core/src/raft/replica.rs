@@ -18,6 +18,7 @@ use super::full_disk::FullDisk;
 use super::instance::{CurrentInstance, Instance};
 use super::leadership::Leadership;
 use super::peers::Peers;
+use super::problem::Problem;
 use super::proposer::{Pause, ProposeError, Proposer};
 use super::read_index::ReadIndex;
 use super::reconfigure::Reconfigure;
@@ -27,12 +28,11 @@ use super::runtime::with_rare_ticks;
 use super::snapshot::Incoming;
 use super::state_machine::{Progress, StateMachine};
 use super::stores::{OpenStores, StartError, Stores, is_open};
-use super::trouble::Trouble;
 use super::types::{LogId, Metrics, NodeRaft, StoredMembership, Vote};
 use super::upkeep::Upkeep;
 use crate::ids::{NodeId, Revision};
 use crate::proto::{peer, store};
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{
     Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, StateError, command, members,
@@ -40,17 +40,17 @@ use crate::state::{
 use crate::storage::sqlite::Databases;
 
 /// A node's part in Raft.
-pub struct Replica<R: Runtime> {
+pub struct Replica {
     databases: Databases,
-    peers: Arc<Peers<R>>,
+    peers: Arc<Peers>,
     timing: Timing,
     /// The times of the next instance.
     fitted_timing: FittedTiming,
-    instance: Arc<CurrentInstance<R>>,
-    rollback_check: RollbackCheck<R>,
-    leadership: Leadership<R>,
-    reconfigure: Reconfigure<R>,
-    upkeep: Upkeep<R>,
+    instance: Arc<CurrentInstance>,
+    rollback_check: RollbackCheck,
+    leadership: Leadership,
+    reconfigure: Reconfigure,
+    upkeep: Upkeep,
     /// The users of the etcd API, also while Raft is being started again.
     auth: SharedAuth,
     /// Open from the first start on, so that reads go on while Raft is being started again.
@@ -63,16 +63,16 @@ pub struct Replica<R: Runtime> {
     /// An instance has ended, and the end of what it applied is not committed to the database.
     uncommitted: AtomicBool,
     /// Why the node takes no writes.
-    trouble: Trouble,
+    problem: Problem,
     /// While leadership is transferred, nothing is added to the log.
     pause: Pause,
     snapshot_slot: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl<R: Runtime> Replica<R> {
+impl Replica {
     /// Makes a replica that does not run yet.
     #[must_use]
-    pub fn new(databases: Databases, peers: Arc<Peers<R>>, timing: Timing) -> Arc<Self> {
+    pub fn new(databases: Databases, peers: Arc<Peers>, timing: Timing) -> Arc<Self> {
         let (instance, pause) = (CurrentInstance::none(), Pause::default());
         Arc::new(Self {
             rollback_check: RollbackCheck::new(Arc::clone(&instance), Arc::clone(&peers), timing),
@@ -94,7 +94,7 @@ impl<R: Runtime> Replica<R> {
             turns: AtomicU64::new(0),
             reached: AtomicU64::new(0),
             uncommitted: AtomicBool::new(false),
-            trouble: Trouble::default(),
+            problem: Problem::default(),
             pause,
             snapshot_slot: Arc::default(),
         })
@@ -102,37 +102,37 @@ impl<R: Runtime> Replica<R> {
 
     /// The check that comes before this node's first vote.
     #[must_use]
-    pub fn rollback_check(&self) -> &RollbackCheck<R> {
+    pub fn rollback_check(&self) -> &RollbackCheck {
         &self.rollback_check
     }
 
     /// The way to make another node lead.
     #[must_use]
-    pub fn leadership(&self) -> &Leadership<R> {
+    pub fn leadership(&self) -> &Leadership {
         &self.leadership
     }
 
     /// The way to change who votes.
     #[must_use]
-    pub fn reconfigure(&self) -> &Reconfigure<R> {
+    pub fn reconfigure(&self) -> &Reconfigure {
         &self.reconfigure
     }
 
     /// The work that keeps log and state small.
     #[must_use]
-    pub fn upkeep(&self) -> &Upkeep<R> {
+    pub fn upkeep(&self) -> &Upkeep {
         &self.upkeep
     }
 
     /// Why this node takes no writes.
     #[must_use]
-    pub fn trouble(&self) -> &Trouble {
-        &self.trouble
+    pub fn problem(&self) -> &Problem {
+        &self.problem
     }
 
     /// The other nodes.
     #[must_use]
-    pub fn peers(&self) -> &Arc<Peers<R>> {
+    pub fn peers(&self) -> &Arc<Peers> {
         &self.peers
     }
 
@@ -151,7 +151,7 @@ impl<R: Runtime> Replica<R> {
     /// How long a node is without a leader before it asks whether its own disk is the reason: many
     /// elections.
     #[must_use]
-    pub fn patience_without_leader(&self) -> Duration {
+    pub fn timeout_without_leader(&self) -> Duration {
         self.timing.election().1 * 20
     }
 
@@ -168,24 +168,24 @@ impl<R: Runtime> Replica<R> {
 
     /// The handle of openraft, while it runs.
     #[must_use]
-    pub fn raft(&self) -> Option<NodeRaft<R>> {
+    pub fn raft(&self) -> Option<NodeRaft> {
         self.instance.raft()
     }
 
     /// The handle of openraft, once the rollback check has passed.
-    pub(super) fn checked_raft(&self) -> Option<NodeRaft<R>> {
+    pub(super) fn checked_raft(&self) -> Option<NodeRaft> {
         self.instance.checked_raft()
     }
 
     /// The way to write, while Raft runs.
     #[must_use]
-    pub fn proposer(&self) -> Option<Proposer<R>> {
+    pub fn proposer(&self) -> Option<Proposer> {
         self.instance.with(|instance| instance.proposer.clone())
     }
 
     /// The way to linearizable reads, while Raft runs.
     #[must_use]
-    pub fn read_index(&self) -> Option<ReadIndex<R>> {
+    pub fn read_index(&self) -> Option<ReadIndex> {
         self.instance.with(|instance| instance.read_index.clone())
     }
 
@@ -225,12 +225,12 @@ impl<R: Runtime> Replica<R> {
 
     /// The open transaction of the state, if there is one from which clients may be answered.
     #[must_use]
-    pub fn serving_transaction(&self) -> Option<DeferredCommit<R>> {
+    pub fn serving_transaction(&self) -> Option<DeferredCommit> {
         // A read that meets damage ends the transaction, and Raft with it. Once is enough.
-        if self.trouble.damage().is_some() {
+        if self.problem.damage().is_some() {
             return None;
         }
-        let serving = |instance: &Instance<R>| {
+        let serving = |instance: &Instance| {
             let serves = instance.deferred.is_holding() && instance.has_recovered();
             serves.then(|| instance.deferred.clone())
         };
@@ -270,7 +270,7 @@ impl<R: Runtime> Replica<R> {
 
     /// Whether clients of this node wait for changes of the keyspace.
     pub(super) fn is_watched(&self) -> bool {
-        let watched = |instance: &Instance<R>| instance.deferred.feed().has_subscribers();
+        let watched = |instance: &Instance| instance.deferred.feed().has_subscribers();
         self.instance.with(watched).unwrap_or_default()
     }
 
@@ -310,7 +310,7 @@ impl<R: Runtime> Replica<R> {
 
     /// The metrics that openraft publishes, while it runs.
     #[must_use]
-    pub fn metrics(&self) -> Option<Metrics<R>> {
+    pub fn metrics(&self) -> Option<Metrics> {
         self.instance.metrics()
     }
 
@@ -354,7 +354,7 @@ impl<R: Runtime> Replica<R> {
     /// The term as this node knows it.
     #[must_use]
     pub fn term(&self) -> u64 {
-        let term = |raft: &NodeRaft<R>| raft.metrics().borrow().current_term;
+        let term = |raft: &NodeRaft| raft.metrics().borrow().current_term;
         self.instance
             .with(|instance| term(&instance.raft))
             .unwrap_or(0)
@@ -444,12 +444,12 @@ impl<R: Runtime> Replica<R> {
             mut state,
             readers,
             unmoved,
-        } = OpenStores::<R>::open(&self.databases, stores, node).await?;
+        } = OpenStores::open(&self.databases, stores, node).await?;
         state.show_auth(self.auth.clone());
         let state = Arc::new(Mutex::new(state));
         let known = log.committed().map_or(0, |id| id.index);
         let recovered = known.max(self.reached.load(Ordering::SeqCst));
-        let deferred = DeferredCommit::new(Arc::clone(&state), R::worker("state-writer"));
+        let deferred = DeferredCommit::new(Arc::clone(&state), runtime::worker("state-writer"));
         let (mut machine, progress) = StateMachine::new(
             Arc::clone(&state),
             deferred.clone(),
@@ -470,13 +470,13 @@ impl<R: Runtime> Replica<R> {
         let network = Network {
             peers: Arc::clone(&self.peers),
             log: log.clone(),
-            patience: timing.election().0,
+            timeout: timing.election().0,
             notice_hold: self.timing.heartbeat() / 10,
         };
-        let raft = NodeRaft::<R>::new(node, Arc::new(config), network, log.clone(), machine);
+        let raft = NodeRaft::new(node, Arc::new(config), network, log.clone(), machine);
         let raft = with_rare_ticks(self.timing.heartbeat(), raft).await;
         let raft = raft.map_err(StartError::raft)?;
-        let patience = self.timing.request_timeout();
+        let timeout = self.timing.request_timeout();
         let rest = self.timing.heartbeat() / 2;
         self.rollback_check.begin();
         *self.instance.lock() = Some(Instance {
@@ -484,20 +484,20 @@ impl<R: Runtime> Replica<R> {
                 raft.clone(),
                 Arc::clone(&self.peers),
                 FullDisk::new(
-                    self.trouble.full_flag(),
+                    self.problem.full_flag(),
                     self.databases.directory().to_owned(),
                     &readers,
                 ),
                 log.unwritten(),
                 self.pause.clone(),
-                patience,
+                timeout,
                 rest,
             ),
             read_index: ReadIndex::new(
                 raft.clone(),
                 Arc::clone(&self.peers),
                 progress.applied.clone(),
-                patience,
+                timeout,
                 rest,
             ),
             raft,
@@ -512,7 +512,7 @@ impl<R: Runtime> Replica<R> {
         // Not before `recovered` can be asked for. Until the state has come so far, it may be older
         // than what was read before.
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = Some(readers);
-        self.trouble.set(None);
+        self.problem.set(None);
         if stores == Stores::New {
             self.rollback_check.pass();
         }
@@ -542,7 +542,7 @@ impl<R: Runtime> Replica<R> {
     }
 
     /// Ends the instance's turn.
-    fn take_instance(&self) -> Option<Instance<R>> {
+    fn take_instance(&self) -> Option<Instance> {
         let mut instance = self.instance.lock();
         if instance.is_some() {
             // Set while the lock is held. A task that finds no instance then also sees these
@@ -558,9 +558,9 @@ impl<R: Runtime> Replica<R> {
     /// stores cannot be opened again yet, and the next start fails.
     async fn release(&self) {
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        let deadline = R::now() + self.timing.request_timeout();
-        while is_open(&self.databases) && R::now() < deadline {
-            R::sleep(self.timing.heartbeat() / 4).await;
+        let deadline = runtime::now() + self.timing.request_timeout();
+        while is_open(&self.databases) && runtime::now() < deadline {
+            runtime::sleep(self.timing.heartbeat() / 4).await;
         }
     }
 
@@ -568,7 +568,7 @@ impl<R: Runtime> Replica<R> {
     pub async fn close(&self) {
         self.stop().await;
         self.release().await;
-        self.trouble.set(None);
+        self.problem.set(None);
     }
 
     /// How long the last write of the log took.
@@ -606,7 +606,7 @@ impl<R: Runtime> Replica<R> {
     ///
     /// # Errors
     /// When Raft does not run, or another snapshot is on its way.
-    pub(super) fn receive_snapshot(&self) -> io::Result<Incoming<R>> {
+    pub(super) fn receive_snapshot(&self) -> io::Result<Incoming> {
         let deferred = self.instance.with(|instance| instance.deferred.clone());
         let deferred = deferred.ok_or_else(|| io::Error::other("raft does not run"))?;
         let slot = Arc::clone(&self.snapshot_slot).try_lock_owned();
@@ -621,8 +621,8 @@ impl<R: Runtime> Replica<R> {
     /// When that does not come about in the time of a request, for instance because the cluster has
     /// no quorum.
     pub async fn wait_recovered(&self) -> io::Result<()> {
-        let patience = self.timing.request_timeout();
-        self.instance.wait_recovered(patience).await
+        let timeout = self.timing.request_timeout();
+        self.instance.wait_recovered(timeout).await
     }
 
     /// Makes point-in-time views of the state and all that is applied to it, while it is open.
@@ -648,7 +648,7 @@ impl<R: Runtime> Replica<R> {
     pub async fn digest(&self) -> io::Result<Digest> {
         let snapshots = self.snapshots().await.map_err(io::Error::other)?;
         let snapshots = snapshots.ok_or_else(|| io::Error::other("the state is not open"))?;
-        R::blocking(move || snapshots.digest())
+        runtime::blocking(move || snapshots.digest())
             .await
             .map_err(io::Error::other)
     }
@@ -661,10 +661,10 @@ impl<R: Runtime> Replica<R> {
         let mut report = peer::ReportResponse {
             node: self.peers.identity().node.0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            trouble: self.trouble.reason().unwrap_or_default(),
-            disk_full: self.trouble.is_full(),
+            problem: self.problem.reason().unwrap_or_default(),
+            disk_full: self.problem.is_full(),
             compares_memory: self.raft().is_some() && !self.rollback_check.passed(),
-            wall_ms: R::wall().millis(),
+            wall_ms: runtime::wall().millis(),
             ..peer::ReportResponse::default()
         };
         let Some(instance) = self.instance.lock().clone() else {
@@ -675,7 +675,7 @@ impl<R: Runtime> Replica<R> {
         let Some(readers) = readers else {
             return Ok(report);
         };
-        let figures = R::blocking(move || {
+        let figures = runtime::blocking(move || {
             readers.with(|reader| Ok::<_, StateError>((reader.revisions()?, reader.size()?)))
         });
         let (revisions, (bytes, in_use)) = figures.await.map_err(io::Error::other)?;

@@ -38,16 +38,17 @@ use super::convert;
 use super::instance::CurrentInstance;
 use super::journal::PeerPosition;
 use super::peers::Peers;
-use super::rollback_findings::{Findings, Recollection, Verdict};
+use super::rollback_findings::{Findings, PeerReport, Verdict};
 use super::stores::StartError;
 use super::types::{LogId, Vote, term_of};
+use crate::event::Event;
 use crate::ids::{LogIndex, NodeId};
 use crate::membership::MemberView;
 use crate::proto::{peer, store};
-use crate::runtime::{Event, Instant, Runtime, timeout, watch};
+use crate::runtime::{self, Instant, watch};
 
 /// A leader is waited for so long after others have last heard it, in times of
-/// [`RollbackCheck::patience`].
+/// [`RollbackCheck::timeout`].
 const LEADER_MISSED: u32 = 4;
 
 /// A vote for this node is a vote for nobody.
@@ -55,23 +56,19 @@ const NOBODY: NodeId = NodeId(0);
 
 /// Compares this node's log and vote with what its peers remember of them, and answers the same
 /// question of others.
-pub struct RollbackCheck<R: Runtime> {
-    instance: Arc<CurrentInstance<R>>,
-    peers: Arc<Peers<R>>,
+pub struct RollbackCheck {
+    instance: Arc<CurrentInstance>,
+    peers: Arc<Peers>,
     timing: Timing,
-    /// The recollections that peers sent with their own requests to this node.
-    told: watch::Sender<BTreeMap<NodeId, Recollection>>,
+    /// The peer_reports that peers sent with their own requests to this node.
+    told: watch::Sender<BTreeMap<NodeId, PeerReport>>,
     findings: Mutex<Findings>,
     /// The node stands for no election before its log reaches this index.
     elects_from: AtomicU64,
 }
 
-impl<R: Runtime> RollbackCheck<R> {
-    pub(super) fn new(
-        instance: Arc<CurrentInstance<R>>,
-        peers: Arc<Peers<R>>,
-        timing: Timing,
-    ) -> Self {
+impl RollbackCheck {
+    pub(super) fn new(instance: Arc<CurrentInstance>, peers: Arc<Peers>, timing: Timing) -> Self {
         Self {
             instance,
             peers,
@@ -108,7 +105,7 @@ impl<R: Runtime> RollbackCheck<R> {
     ///
     /// All peers are asked, unless they have asked this node and sent their answer with the
     /// question. When all voters have answered there is nothing more to know. A single dead one
-    /// must not delay every restart for ever, so the check does without the rest [`Self::patience`]
+    /// must not delay every restart for ever, so the check does without the rest [`Self::timeout`]
     /// after a majority has answered. Without a majority nothing could be decided anyway.
     ///
     /// # Errors
@@ -119,38 +116,38 @@ impl<R: Runtime> RollbackCheck<R> {
             let Some(held) = self.own() else {
                 return Ok(());
             };
-            let began = R::now();
+            let began = runtime::now();
             let others = self.peers.others();
-            let asked = join_all(others.iter().map(|node| self.recollection_from(*node))).await;
+            let asked = join_all(others.iter().map(|node| self.peer_report_from(*node))).await;
             let asked: BTreeMap<_, _> = asked.into_iter().flatten().collect();
-            let of_this_node = |(node, said): (&NodeId, &Recollection)| (*node, said.of_this_node);
+            let of_this_node = |(node, said): (&NodeId, &PeerReport)| (*node, said.of_this_node);
             let mut remembered: BTreeMap<_, _> = asked.iter().map(of_this_node).collect();
             remembered.insert(me, held);
             // Read after the answers: the leader may have shown a newer one meanwhile.
             let view = self.peers.tls().view().get();
             let voters = self.voters(&view);
-            let times = (began, R::now());
+            let times = (began, runtime::now());
             let verdict = {
                 let mut findings = self.findings();
                 findings.note_own(&asked, &voters);
-                findings.judge(held, &remembered, &view, &voters, self.patience(), times)
+                findings.judge(held, &remembered, &view, &voters, self.timeout(), times)
             };
             if let Verdict::Forgotten { peer, remembered } = verdict {
-                R::observe(|| Event::Recovered {
+                runtime::observe(|| Event::Recovered {
                     path: "memory compared and found older",
                 });
                 let peer = view.name(peer);
                 return Err(StartError::Forgotten { peer, remembered });
             }
             if verdict == Verdict::Passed && self.forgo_votes(held).await {
-                let patience = self.patience();
-                self.findings().restriction.begin(R::now(), patience);
+                let timeout = self.timeout();
+                self.findings().restriction.begin(runtime::now(), timeout);
                 self.pass();
-            } else if R::now() >= deadline {
+            } else if runtime::now() >= deadline {
                 return Ok(());
             } else {
                 // A refused connection is an answer within no time at all.
-                R::sleep((began + self.timing.election().0) - R::now()).await;
+                runtime::sleep((began + self.timing.election().0) - runtime::now()).await;
             }
         }
         Ok(())
@@ -176,18 +173,18 @@ impl<R: Runtime> RollbackCheck<R> {
 
     /// How long a node waits for the last voters to answer.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.timing.election().1 * 4
     }
 
-    /// Returns a peer's recollection, if the peer keeps a log and answers.
-    async fn recollection_from(&self, node: NodeId) -> Option<(NodeId, Recollection)> {
+    /// Returns a peer's peer_report, if the peer keeps a log and answers.
+    async fn peer_report_from(&self, node: NodeId) -> Option<(NodeId, PeerReport)> {
         if let Some(told) = self.told_by(node).await {
             return Some((node, told));
         }
         let answer = self.ask(node).await?;
         let of_this_node = convert::position_in(answer.term, answer.last).ok()?;
-        let said = Recollection {
+        let said = PeerReport {
             of_this_node,
             own: self.position_of_peer(answer.own_term, answer.own_last)?,
             leader: (answer.leader != 0).then_some(NodeId(answer.leader)),
@@ -195,14 +192,14 @@ impl<R: Runtime> RollbackCheck<R> {
         Some((node, said))
     }
 
-    /// Returns the recollection that a peer sent unasked. When two nodes start at once, the one
+    /// Returns the peer_report that a peer sent unasked. When two nodes start at once, the one
     /// with the smaller id asks, and the other waits a moment for it: one connection instead of
     /// two.
-    async fn told_by(&self, node: NodeId) -> Option<Recollection> {
+    async fn told_by(&self, node: NodeId) -> Option<PeerReport> {
         let mut told = self.told.subscribe();
         if node < self.peers.identity().node {
             let asked = told.wait_for(|told| told.contains_key(&node));
-            let _ = timeout::<R, _>(self.timing.heartbeat(), asked).await;
+            let _ = runtime::timeout(self.timing.heartbeat(), asked).await;
         }
         let told = told.borrow();
         told.get(&node).copied()
@@ -223,7 +220,7 @@ impl<R: Runtime> RollbackCheck<R> {
         });
         request.set_timeout(limit);
         let mut client = self.peers.client(node);
-        let answer = timeout::<R, _>(limit, client.recall(request)).await;
+        let answer = runtime::timeout(limit, client.recall(request)).await;
         Some(answer.ok()?.ok()?.into_inner())
     }
 
@@ -286,7 +283,7 @@ impl<R: Runtime> RollbackCheck<R> {
             let own = self.position_of_peer(memory.own_term, memory.own_last)?;
             // It has just started, so it hears nobody.
             let leader = None;
-            Some(Recollection {
+            Some(PeerReport {
                 of_this_node,
                 own,
                 leader,
@@ -298,9 +295,9 @@ impl<R: Runtime> RollbackCheck<R> {
         }
         let metrics = self.instance.metrics()?;
         // A leader that was there a moment ago may come back, and it knows what it counted on.
-        let silence = R::now() - self.peers.heard_leader();
+        let silence = runtime::now() - self.peers.heard_leader();
         let leader = metrics.current_leader;
-        let leader = leader.filter(|_| silence < self.patience() * LEADER_MISSED);
+        let leader = leader.filter(|_| silence < self.timeout() * LEADER_MISSED);
         // Raft counts on an entry that was acknowledged to this leader, and never looks behind it.
         let replication = metrics.replication;
         let leads = replication.is_some();
@@ -345,7 +342,7 @@ impl<R: Runtime> RollbackCheck<R> {
         let from = self.elects_from.load(Ordering::SeqCst);
         let reaches = |own: &PeerPosition| {
             let (_, index) = own.last;
-            index >= from && self.findings().restriction.allows(R::now(), own.last)
+            index >= from && self.findings().restriction.allows(runtime::now(), own.last)
         };
         if self.own().as_ref().is_some_and(reaches)
             && let Some(raft) = self.instance.checked_raft()
@@ -357,7 +354,7 @@ impl<R: Runtime> RollbackCheck<R> {
     /// Whether a candidate whose log ends with `last` has what this node may have forgotten.
     pub(super) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
         let last = last.map_or((0, 0), |last| (term_of(last), last.index));
-        self.findings().restriction.allows(R::now(), last)
+        self.findings().restriction.allows(runtime::now(), last)
     }
 
     /// Asks the voter with the longest log whether it is still there, if this node waits for its
@@ -366,12 +363,15 @@ impl<R: Runtime> RollbackCheck<R> {
         let Some(own) = self.own() else {
             return;
         };
-        let voter = self.findings().restriction.waits_for(R::now(), own.last);
+        let voter = self
+            .findings()
+            .restriction
+            .waits_for(runtime::now(), own.last);
         if let Some(voter) = voter
             && self.ask(voter).await.is_some()
         {
-            let patience = self.patience();
-            self.findings().restriction.prolong(R::now(), patience);
+            let timeout = self.timeout();
+            self.findings().restriction.prolong(runtime::now(), timeout);
         }
     }
 

@@ -16,7 +16,7 @@ const LONGEST_DOUBT: Duration = Duration::from_secs(20);
 
 /// A peer's report of this node's position and of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Recollection {
+pub(super) struct PeerReport {
     /// The position that it remembers of this node.
     pub(super) of_this_node: PeerPosition,
     /// Its own vote and log.
@@ -55,7 +55,7 @@ impl Findings {
     /// Notes what the `voters` among the peers that answered have themselves, and whom they hear.
     pub(super) fn note_own(
         &mut self,
-        answers: &BTreeMap<NodeId, Recollection>,
+        answers: &BTreeMap<NodeId, PeerReport>,
         voters: &[BTreeSet<NodeId>],
     ) {
         let votes = |node: &NodeId| voters.iter().any(|set| set.contains(node));
@@ -75,7 +75,7 @@ impl Findings {
         remembered: &BTreeMap<NodeId, PeerPosition>,
         view: &MemberView,
         voters: &[BTreeSet<NodeId>],
-        patience: Duration,
+        timeout: Duration,
         (began, now): (Instant, Instant),
     ) -> Verdict {
         let claims = remembered.iter().filter(|(_, position)| held < **position);
@@ -100,7 +100,7 @@ impl Findings {
         let present = remembered.keys().copied().collect();
         let no_other_leads = voters.iter().all(|set| enough_remember(set, &present))
             && self.leaders.is_subset(&self.answered);
-        let enough = now - since >= patience && no_other_leads;
+        let enough = now - since >= timeout && no_other_leads;
         if (all || enough) && !self.waits_for_newer_view(&doubted, view, now) {
             Verdict::Passed
         } else {
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn leader_that_others_hear_is_waited_for() {
         let (view, mut findings) = (view(ROLES), Findings::default());
-        let hears = |leader| Recollection {
+        let hears = |leader| PeerReport {
             of_this_node: position(10),
             own: position(10),
             leader,

@@ -29,27 +29,27 @@ use crate::ids::NodeId;
 use crate::metrics::Histogram;
 use crate::proto::peer::{self, append_response, snapshot_request};
 use crate::proto::store;
-use crate::runtime::buggify::{fails, stumble};
-use crate::runtime::{Elapsed, Runtime, timeout};
+use crate::runtime::{self, Elapsed};
+use crate::runtime::{fails, fault_point};
 use crate::state::Applied;
 
 /// Makes a sender for each target.
-pub struct Network<R: Runtime> {
+pub struct Network {
     /// The other nodes.
-    pub peers: Arc<Peers<R>>,
+    pub peers: Arc<Peers>,
     /// Remembers what the peers acknowledged.
-    pub log: Log<R>,
+    pub log: Log,
     /// An append may take at least so long. openraft would allow less than a heartbeat, and a
     /// follower whose fsync takes longer would be sent the same entries again and again.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// A notice of a commit waits so long for entries.
     pub notice_hold: Duration,
 }
 
-impl<R: Runtime> RaftNetworkFactory<Types<R>> for Network<R> {
-    type Network = Sender<R>;
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Sender;
 
-    async fn new_client(&mut self, target: NodeId, _node: &EmptyNode) -> Sender<R> {
+    async fn new_client(&mut self, target: NodeId, _node: &EmptyNode) -> Sender {
         let (peers, log) = (Arc::clone(&self.peers), self.log.clone());
         Sender {
             target,
@@ -57,7 +57,7 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for Network<R> {
             round_trips: peers.round_trips_to(target),
             peers,
             log,
-            patience: self.patience,
+            timeout: self.timeout,
             notice_hold: self.notice_hold,
             watched: Arc::default(),
             stream: None,
@@ -66,13 +66,13 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for Network<R> {
 }
 
 /// Sends to one target.
-pub struct Sender<R: Runtime> {
+pub struct Sender {
     target: NodeId,
-    client: Client<R>,
+    client: Client,
     round_trips: Arc<Histogram>,
-    peers: Arc<Peers<R>>,
-    log: Log<R>,
-    patience: Duration,
+    peers: Arc<Peers>,
+    log: Log,
+    timeout: Duration,
     notice_hold: Duration,
     /// Whether the target had watchers when it last answered.
     watched: Arc<AtomicBool>,
@@ -81,7 +81,7 @@ pub struct Sender<R: Runtime> {
 }
 
 /// The answers to a stream of appends, in their order.
-type Answers<'s, R> = BoxStream<'s, Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>>;
+type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 fn request<M>(message: M, timeout: Duration) -> Request<M> {
     let mut request = Request::new(message);
@@ -93,10 +93,10 @@ fn request<M>(message: M, timeout: Duration) -> Request<M> {
 const LONGEST_SNAPSHOT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Returns when `taken` has not grown for `limit`, or for a little longer.
-async fn stands_still<R: Runtime>(taken: &AtomicU64, limit: Duration) {
+async fn stalls(taken: &AtomicU64, limit: Duration) {
     let mut before = taken.load(Ordering::Relaxed);
     loop {
-        R::sleep(limit).await;
+        runtime::sleep(limit).await;
         let now = taken.load(Ordering::Relaxed);
         if now == before {
             return;
@@ -107,7 +107,7 @@ async fn stands_still<R: Runtime>(taken: &AtomicU64, limit: Duration) {
 
 /// The error for openraft. It backs off from a target that is unreachable, and retries at once
 /// after other failures.
-fn failed<R: Runtime>(status: &Status) -> RPCError<Types<R>> {
+fn failed(status: &Status) -> RPCError<Types> {
     match status.code() {
         tonic::Code::DeadlineExceeded
         | tonic::Code::Unavailable
@@ -116,13 +116,13 @@ fn failed<R: Runtime>(status: &Status) -> RPCError<Types<R>> {
     }
 }
 
-fn malformed<R: Runtime>(what: &str) -> RPCError<Types<R>> {
+fn malformed(what: &str) -> RPCError<Types> {
     let error = io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-impl<R: Runtime> Sender<R> {
-    fn append_message(&self, append: &AppendEntriesRequest<Types<R>>) -> peer::AppendRequest {
+impl Sender {
+    fn append_message(&self, append: &AppendEntriesRequest<Types>) -> peer::AppendRequest {
         peer::AppendRequest {
             route: Some(self.peers.identity().route(self.target)),
             vote: Some(convert::vote_out(&append.vote)),
@@ -137,7 +137,7 @@ impl<R: Runtime> Sender<R> {
     /// was last used. Then the append is sent again, which does no harm if it arrives twice.
     async fn ask(
         &mut self,
-        append: &AppendEntriesRequest<Types<R>>,
+        append: &AppendEntriesRequest<Types>,
     ) -> Result<peer::AppendResponse, Status> {
         let asked = match self.stream.take() {
             Some(stream) => stream.ask(self.append_message(append)).await.ok(),
@@ -155,7 +155,7 @@ impl<R: Runtime> Sender<R> {
         Ok(answer)
     }
 
-    fn vote_message(&self, request: &VoteRequest<Types<R>>) -> peer::VoteRequest {
+    fn vote_message(&self, request: &VoteRequest<Types>) -> peer::VoteRequest {
         peer::VoteRequest {
             route: Some(self.peers.identity().route(self.target)),
             vote: Some(convert::vote_out(&request.vote)),
@@ -165,7 +165,7 @@ impl<R: Runtime> Sender<R> {
     }
 
     /// The vote that an answer names.
-    fn vote_of_peer(&self, vote: Option<&store::Vote>) -> Result<Vote, RPCError<Types<R>>> {
+    fn vote_of_peer(&self, vote: Option<&store::Vote>) -> Result<Vote, RPCError<Types>> {
         let (own, me) = (self.log.vote(), self.peers.identity().node);
         let vote = convert::answered_vote(vote, own.as_ref(), me);
         vote.map_err(|error| malformed(&error.to_string()))
@@ -174,7 +174,7 @@ impl<R: Runtime> Sender<R> {
     fn vote_answer(
         &self,
         answer: &peer::VoteResponse,
-    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let last = convert::numbered(answer.last.as_ref());
         Ok(VoteResponse {
             vote: self.vote_of_peer(answer.vote.as_ref())?,
@@ -197,7 +197,7 @@ impl<R: Runtime> Sender<R> {
 
 /// Sends the head, then the chunks as they are read, and counts those that were `taken`. A read
 /// error ends the stream early. The receiver finds no end mark then, and discards what it has.
-fn snapshot_parts<R: Runtime>(
+fn snapshot_parts(
     head: peer::SnapshotHead,
     outgoing: Outgoing,
     taken: Arc<AtomicU64>,
@@ -210,7 +210,7 @@ fn snapshot_parts<R: Runtime>(
             if let Some(head) = head {
                 return Some((head, (None, outgoing)));
             }
-            match outgoing?.next_message::<R>().await {
+            match outgoing?.next_message().await {
                 Ok(Some((chunk, rest))) => Some((
                     part(snapshot_request::Part::Chunk(chunk)),
                     (None, Some(rest)),
@@ -225,27 +225,26 @@ fn snapshot_parts<R: Runtime>(
     })
 }
 
-impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
+impl RaftNetworkV2<Types> for Sender {
     type SnapshotData = Content;
 
     fn stream_append<'s, S>(
         &'s mut self,
         appends: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<Answers<'s, R>, RPCError<Types<R>>>>
+    ) -> BoxFuture<'s, Result<Answers<'s>, RPCError<Types>>>
     where
-        S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let appends =
-            with_notices_held::<R, _>(appends, self.notice_hold, Arc::clone(&self.watched));
+        let appends = with_notices_held(appends, self.notice_hold, Arc::clone(&self.watched));
         stream_append_sequential(self, appends, option)
     }
 
     async fn append_entries(
         &mut self,
-        append: AppendEntriesRequest<Types<R>>,
+        append: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let term = append.vote.leader_id.term;
         let sent_entries = !append.entries.is_empty();
         let last = append
@@ -253,20 +252,20 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
             .last()
             .map(|entry| entry.log_id)
             .or(append.prev_log_id);
-        let limit = option.hard_ttl().max(self.patience);
+        let limit = option.hard_ttl().max(self.timeout);
         let call = self.peers.call(self.target);
-        let began = R::now();
-        let answer = match timeout::<R, _>(limit, self.ask(&append)).await {
+        let began = runtime::now();
+        let answer = match runtime::timeout(limit, self.ask(&append)).await {
             Ok(answer) => answer,
             Err(Elapsed) => Err(Status::deadline_exceeded("no answer in time")),
         };
         call.end(&answer);
         // The answer to entries waits for the peer's disk.
         if !sent_entries && answer.is_ok() {
-            self.round_trips.observe(R::now() - began);
+            self.round_trips.observe(runtime::now() - began);
         }
         let answer = answer.map_err(|status| failed(&status))?;
-        if fails!(R, "buggify/append.answer-lost") {
+        if fails!("buggify/append.answer-lost") {
             return Err(failed(&Status::unavailable("the answer was lost")));
         }
         // A peer answers when all that it took before is on its disk. An append without entries
@@ -300,9 +299,9 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
 
     async fn vote(
         &mut self,
-        vote: VoteRequest<Types<R>>,
+        vote: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.vote_message(&vote);
         let call = self.peers.call(self.target);
         let answer = self.client.vote(request(message, option.hard_ttl())).await;
@@ -320,9 +319,9 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
 
     async fn pre_vote(
         &mut self,
-        vote: VoteRequest<Types<R>>,
+        vote: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.vote_message(&vote);
         let call = self.peers.call(self.target);
         let answer = self
@@ -340,19 +339,19 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let holds = snapshot.meta.last_log_id;
-        let outgoing = Outgoing::open::<R>(snapshot.snapshot).await;
+        let outgoing = Outgoing::open(snapshot.snapshot).await;
         let outgoing =
             outgoing.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
-        if fails!(R, "buggify/snapshot.not-sent") {
+        if fails!("buggify/snapshot.not-sent") {
             let lost = io::Error::other("the snapshot was lost");
             return Err(StreamingError::Unreachable(Unreachable::new(&lost)));
         }
-        stumble!(R, "buggify/snapshot.opened");
+        fault_point!("buggify/snapshot.opened");
         let taken = Arc::new(AtomicU64::new(0));
         let head = self.snapshot_head(&vote, outgoing.applied());
-        let parts = snapshot_parts::<R>(head, outgoing, Arc::clone(&taken));
+        let parts = snapshot_parts(head, outgoing, Arc::clone(&taken));
         let sent = self
             .client
             .install_snapshot(request(parts, LONGEST_SNAPSHOT));
@@ -360,8 +359,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
             biased;
             closed = cancel => return Err(closed.into()),
             answer = sent => answer.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status)))?,
-            () = stands_still::<R>(&taken, option.hard_ttl()) => {
-                let stalled = io::Error::new(io::ErrorKind::TimedOut, "the snapshot stands still");
+            () = stalls(&taken, option.hard_ttl()) => {
+                let stalled = io::Error::new(io::ErrorKind::TimedOut, "the snapshot stalls");
                 return Err(StreamingError::Unreachable(Unreachable::new(&stalled)));
             }
         };
@@ -382,9 +381,9 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
 
     async fn transfer_leader(
         &mut self,
-        transfer: TransferLeaderRequest<Types<R>>,
+        transfer: TransferLeaderRequest<Types>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let message = peer::TransferRequest {
             route: Some(self.peers.identity().route(self.target)),
             from_leader: Some(convert::vote_out(transfer.from_leader())),
@@ -413,15 +412,14 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Sender<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::tokio::TokioRuntime;
 
     #[tokio::test(start_paused = true)]
     async fn snapshot_that_makes_progress_is_not_given_up() {
         let (taken, limit) = (AtomicU64::new(0), Duration::from_secs(600));
-        let still = stands_still::<TokioRuntime>(&taken, limit);
+        let still = stalls(&taken, limit);
         let goes_on = async {
             for _ in 0..100 {
-                TokioRuntime::sleep(limit / 2).await;
+                runtime::sleep(limit / 2).await;
                 taken.fetch_add(1, Ordering::Relaxed);
             }
         };
@@ -430,8 +428,7 @@ mod tests {
             () = still => panic!("it made progress all the time"),
             () = goes_on => {}
         }
-        let waited =
-            timeout::<TokioRuntime, _>(limit * 3, stands_still::<TokioRuntime>(&taken, limit));
+        let waited = runtime::timeout(limit * 3, stalls(&taken, limit));
         assert!(waited.await.is_ok(), "nothing is taken any more");
     }
 }

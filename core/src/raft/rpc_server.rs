@@ -20,11 +20,12 @@ use super::read_index::{ReadError, ReadIndex};
 use super::replica::Replica;
 use super::response_codec::answer_out;
 use super::types::{NodeRaft, Snapshot, SnapshotMeta, Types};
+use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::peer::{
     self, append_response, peer_server, propose_outcome, read_index_response, snapshot_request,
 };
-use crate::runtime::{Event, Runtime};
+use crate::runtime;
 use crate::tls::handshake::Peer;
 use crate::transport::Connection;
 
@@ -36,12 +37,12 @@ pub type MakeReport =
     Arc<dyn Fn() -> BoxFuture<'static, io::Result<peer::ReportResponse>> + Send + Sync>;
 
 /// The service, over a replica that may not run at the moment.
-pub struct PeerService<R: Runtime> {
+pub struct PeerService {
     make_report: MakeReport,
-    replica: Arc<Replica<R>>,
+    replica: Arc<Replica>,
 }
 
-impl<R: Runtime> Clone for PeerService<R> {
+impl Clone for PeerService {
     fn clone(&self) -> Self {
         Self {
             make_report: Arc::clone(&self.make_report),
@@ -50,10 +51,10 @@ impl<R: Runtime> Clone for PeerService<R> {
     }
 }
 
-impl<R: Runtime> PeerService<R> {
+impl PeerService {
     /// Serves `replica`, and answers `report` with what `make_report` returns.
     #[must_use]
-    pub fn new(replica: Arc<Replica<R>>, make_report: MakeReport) -> Self {
+    pub fn new(replica: Arc<Replica>, make_report: MakeReport) -> Self {
         Self {
             make_report,
             replica,
@@ -68,7 +69,7 @@ impl<R: Runtime> PeerService<R> {
         let leader = self.check(sender, message.route.as_ref())?;
         let durable = message.durable;
         let own = self.replica.vote();
-        let mut append = append_in::<R>(leader, &message, own.as_ref()).map_err(malformed)?;
+        let mut append = append_in(leader, &message, own.as_ref()).map_err(malformed)?;
         let term = append.vote.leader_id.term;
         drop(message);
         let raft = self.checked_raft()?;
@@ -84,11 +85,11 @@ impl<R: Runtime> PeerService<R> {
         }
         let answer = raft.append_entries(append).await.map_err(stopped)?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.replica.peers().hear_leader(R::now());
+            self.replica.peers().hear_leader(runtime::now());
         }
         if let (AppendEntriesResponse::Success, Some(error)) = (&answer, unknown) {
             let refused = Status::failed_precondition(error.to_string());
-            self.replica.trouble().note_unknown(error);
+            self.replica.problem().note_unknown(error);
             return Err(refused);
         }
         // The leader counts its own disk towards the quorum, but sends no acknowledgement for it.
@@ -117,11 +118,11 @@ impl<R: Runtime> PeerService<R> {
         })
     }
 
-    fn proposer(&self) -> Result<Proposer<R>, Status> {
+    fn proposer(&self) -> Result<Proposer, Status> {
         self.replica.proposer().ok_or_else(not_running)
     }
 
-    fn index_of_reads(&self) -> Result<ReadIndex<R>, Status> {
+    fn index_of_reads(&self) -> Result<ReadIndex, Status> {
         self.replica.read_index().ok_or_else(not_running)
     }
 
@@ -138,7 +139,7 @@ impl<R: Runtime> PeerService<R> {
     fn ballot(
         &self,
         request: Request<peer::VoteRequest>,
-    ) -> Result<(NodeRaft<R>, VoteRequest<Types<R>>), Status> {
+    ) -> Result<(NodeRaft, VoteRequest<Types>), Status> {
         let (candidate, message) = self.accept(request)?;
         let own = self.replica.vote();
         let vote = vote_in(candidate, &message, own.as_ref()).map_err(malformed)?;
@@ -171,7 +172,7 @@ impl<R: Runtime> PeerService<R> {
     /// Until then this node takes nothing from a leader either. If it had forgotten what it
     /// acknowledged, the leader would find out, and openraft's leader panics over that in a debug
     /// build and retries for ever in another.
-    fn checked_raft(&self) -> Result<NodeRaft<R>, Status> {
+    fn checked_raft(&self) -> Result<NodeRaft, Status> {
         if let Some(raft) = self.replica.checked_raft() {
             return Ok(raft);
         }
@@ -224,7 +225,7 @@ pub fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
     }
 }
 
-fn vote_out<R: Runtime>(answer: &VoteResponse<Types<R>>) -> Response<peer::VoteResponse> {
+fn vote_out(answer: &VoteResponse<Types>) -> Response<peer::VoteResponse> {
     Response::new(peer::VoteResponse {
         vote: Some(convert::vote_out(&answer.vote)),
         granted: answer.vote_granted,
@@ -249,7 +250,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 #[tonic::async_trait]
-impl<R: Runtime> peer_server::Peer for PeerService<R> {
+impl peer_server::Peer for PeerService {
     type AppendStream = BoxStream<'static, Result<peer::AppendResponse, Status>>;
 
     async fn append(
@@ -270,7 +271,7 @@ impl<R: Runtime> peer_server::Peer for PeerService<R> {
                 if !Arc::ptr_eq(&view.get(), &at_first) {
                     return Err(Status::aborted("the members have changed: ask anew"));
                 }
-                R::observe(|| Event::CallAccepted { node: sender.0 });
+                runtime::observe(|| Event::CallAccepted { node: sender.0 });
                 let answer = service.append_one(sender, message).await?;
                 Ok(Some((answer, appends)))
             }

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::io;
-use std::marker::PhantomData;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,7 +12,7 @@ use openraft_rt::{OptionalSend, OptionalSync};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use crate::runtime::{Elapsed, Instant, Runtime, TaskEnd, watch};
+use crate::runtime::{self, Elapsed, Instant, Sleep, Task, TaskEnd, watch};
 
 /// The clock begins so late: openraft computes instants before the present, also in a world that
 /// has just started.
@@ -37,83 +36,78 @@ pub async fn with_rare_ticks<T>(heartbeat: Duration, start: impl Future<Output =
 
 /// Our instants under openraft's trait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RaftInstant<R>(Instant, PhantomData<R>);
+pub struct RaftInstant(Instant);
 
-impl<R: Runtime> Add<Duration> for RaftInstant<R> {
+impl Add<Duration> for RaftInstant {
     type Output = Self;
     fn add(self, duration: Duration) -> Self {
-        Self(self.0 + duration, PhantomData)
+        Self(self.0 + duration)
     }
 }
 
-impl<R: Runtime> AddAssign<Duration> for RaftInstant<R> {
+impl AddAssign<Duration> for RaftInstant {
     fn add_assign(&mut self, duration: Duration) {
         self.0 += duration;
     }
 }
 
-impl<R: Runtime> Sub<Duration> for RaftInstant<R> {
+impl Sub<Duration> for RaftInstant {
     type Output = Self;
     fn sub(self, duration: Duration) -> Self {
-        Self(self.0 - duration, PhantomData)
+        Self(self.0 - duration)
     }
 }
 
-impl<R: Runtime> SubAssign<Duration> for RaftInstant<R> {
+impl SubAssign<Duration> for RaftInstant {
     fn sub_assign(&mut self, duration: Duration) {
         self.0 -= duration;
     }
 }
 
-impl<R: Runtime> Sub for RaftInstant<R> {
+impl Sub for RaftInstant {
     type Output = Duration;
     fn sub(self, earlier: Self) -> Duration {
         self.0 - earlier.0
     }
 }
 
-impl<R> std::panic::UnwindSafe for RaftInstant<R> {}
-impl<R> std::panic::RefUnwindSafe for RaftInstant<R> {}
-impl<R> Unpin for RaftInstant<R> {}
-
-impl<R: Runtime> openraft_rt::Instant for RaftInstant<R> {
+impl openraft_rt::Instant for RaftInstant {
     fn now() -> Self {
-        Self(R::now() + HEADROOM, PhantomData)
+        Self(runtime::now() + HEADROOM)
     }
 }
 
 pin_project_lite::pin_project! {
     /// A future with a deadline.
-    pub struct Timeout<F, S> {
+    pub struct Timeout<F> {
         #[pin]
         future: F,
-        #[pin]
-        sleep: S,
+        sleep: Sleep,
     }
 }
 
-impl<F: Future, S: Future<Output = ()>> Future for Timeout<F, S> {
+impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         if let Poll::Ready(value) = this.future.poll(context) {
             return Poll::Ready(Ok(value));
         }
-        this.sleep.poll(context).map(|()| Err(Elapsed))
+        this.sleep.as_mut().poll(context).map(|()| Err(Elapsed))
     }
 }
 
-/// The `AsyncRuntime` of openraft over `R`.
+/// The `AsyncRuntime` of openraft over the current runtime.
 #[derive(Debug)]
-pub struct RaftRuntime<R>(PhantomData<R>);
+pub struct RaftRuntime;
 
-impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
+impl openraft_rt::AsyncRuntime for RaftRuntime {
     type JoinError = TaskEnd;
-    type JoinHandle<T: OptionalSend + 'static> = R::Task<T>;
-    type Sleep = R::Sleep;
-    type Instant = RaftInstant<R>;
+    type JoinHandle<T: OptionalSend + 'static> = Task<T>;
+    type Sleep = Sleep;
+    type Instant = RaftInstant;
     type TimeoutError = Elapsed;
-    type Timeout<T, F: Future<Output = T> + OptionalSend> = Timeout<F, R::Sleep>;
+    type Timeout<T, F: Future<Output = T> + OptionalSend> = Timeout<F>;
     type ThreadLocalRng = SmallRng;
 
     fn spawn<F>(future: F) -> Self::JoinHandle<F::Output>
@@ -123,18 +117,18 @@ impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
     {
         // A task that is started by a task of openraft sleeps like it.
         match LATER.try_with(|later| *later) {
-            Ok(later) => R::spawn(LATER.scope(later, future)),
-            Err(_) => R::spawn(future),
+            Ok(later) => runtime::spawn(LATER.scope(later, future)),
+            Err(_) => runtime::spawn(future),
         }
     }
 
-    fn sleep(duration: Duration) -> R::Sleep {
-        R::sleep(duration)
+    fn sleep(duration: Duration) -> Sleep {
+        runtime::sleep(duration)
     }
 
-    fn sleep_until(deadline: RaftInstant<R>) -> R::Sleep {
+    fn sleep_until(deadline: RaftInstant) -> Sleep {
         let later = LATER.try_with(|later| *later).unwrap_or_default();
-        R::sleep(deadline - <RaftInstant<R> as openraft_rt::Instant>::now() + later)
+        runtime::sleep(deadline - <RaftInstant as openraft_rt::Instant>::now() + later)
     }
 
     fn timeout<T, F: Future<Output = T> + OptionalSend>(
@@ -143,12 +137,12 @@ impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
     ) -> Self::Timeout<T, F> {
         Timeout {
             future,
-            sleep: R::sleep(duration),
+            sleep: runtime::sleep(duration),
         }
     }
 
     fn timeout_at<T, F: Future<Output = T> + OptionalSend>(
-        deadline: RaftInstant<R>,
+        deadline: RaftInstant,
         future: F,
     ) -> Self::Timeout<T, F> {
         Timeout {
@@ -162,7 +156,7 @@ impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(R::random())
+        SmallRng::seed_from_u64(runtime::random())
     }
 
     type Mpsc = openraft_rt_tokio::TokioMpsc;
@@ -172,7 +166,7 @@ impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
 
     fn new(_threads: usize) -> Self {
         // Only openraft's own tests make a runtime; a node runs in one that is there already.
-        Self(PhantomData)
+        Self
     }
 
     fn block_on<F, T>(&mut self, _future: F) -> T
@@ -187,7 +181,7 @@ impl<R: Runtime> openraft_rt::AsyncRuntime for RaftRuntime<R> {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        Ok(R::blocking(job).await)
+        Ok(runtime::blocking(job).await)
     }
 }
 

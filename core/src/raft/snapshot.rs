@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedMutexGuard;
 
 use super::deferred_commit::DeferredCommit;
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::{Applied, SnapshotReader, Snapshots, Staged};
 
 /// The content of a snapshot, as openraft passes it around.
@@ -34,13 +34,13 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Opens a point-in-time view of the state.
-    pub async fn open<R: Runtime>(content: Content) -> io::Result<Self> {
+    pub async fn open(content: Content) -> io::Result<Self> {
         let Content::Here(snapshots) = content else {
             return Err(io::Error::other(
                 "a snapshot that is being received cannot be sent",
             ));
         };
-        let reader = R::blocking(move || snapshots.open())
+        let reader = runtime::blocking(move || snapshots.open())
             .await
             .map_err(io::Error::other)?;
         Ok(Self { reader })
@@ -53,8 +53,8 @@ impl Outgoing {
     }
 
     /// Reads the next message, and returns it with the rest. None after the last.
-    pub async fn next_message<R: Runtime>(mut self) -> io::Result<Option<(Bytes, Self)>> {
-        let read = R::blocking(move || {
+    pub async fn next_message(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        let read = runtime::blocking(move || {
             let message = self.reader.next_message();
             (message, self)
         });
@@ -65,16 +65,16 @@ impl Outgoing {
 }
 
 /// A snapshot being received. It is staged beside the state, which goes on as it is.
-pub struct Incoming<R: Runtime> {
-    deferred: DeferredCommit<R>,
+pub struct Incoming {
+    deferred: DeferredCommit,
     slot: Slot,
     staged: Staged,
 }
 
-impl<R: Runtime> Incoming<R> {
+impl Incoming {
     /// Begins to receive a snapshot.
     #[must_use]
-    pub fn new(deferred: DeferredCommit<R>, slot: Slot) -> Self {
+    pub fn new(deferred: DeferredCommit, slot: Slot) -> Self {
         Self {
             deferred,
             slot,

@@ -32,8 +32,9 @@ use super::log::Log;
 use super::snapshot::Content;
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, term_of};
 use super::{convert, observe};
-use crate::runtime::buggify::stumble;
-use crate::runtime::{Disk as _, Event, Runtime, Worker, watch};
+use crate::event::Event;
+use crate::runtime::fault_point;
+use crate::runtime::{self, Worker, watch};
 use crate::state::{Applied, LAYOUT, Snapshots, State, StateError};
 use crate::storage::sqlite::{Checkpointer, Databases};
 
@@ -59,16 +60,16 @@ pub struct Progress {
 }
 
 /// The state of a node under openraft's trait.
-pub struct StateMachine<R: Runtime> {
+pub struct StateMachine {
     state: Arc<Mutex<State>>,
-    deferred: DeferredCommit<R>,
+    deferred: DeferredCommit,
     /// The directory of the state's database.
     directory: PathBuf,
-    log: Log<R>,
+    log: Log,
     snapshots: Snapshots,
     /// Has the last durable point, which openraft is told is the current snapshot.
     positions: StateProgress,
-    cleaner: R::Worker,
+    cleaner: Worker,
     checkpointer: Arc<Mutex<Checkpointer>>,
     /// Bytes of commands applied since the write-ahead log was last moved into the database, and
     /// bytes that an earlier run left in it.
@@ -77,13 +78,13 @@ pub struct StateMachine<R: Runtime> {
     cluster_changes: watch::Sender<u64>,
 }
 
-impl<R: Runtime> StateMachine<R> {
+impl StateMachine {
     /// Adapts `state`. It was made durable before, so that nothing it says it applied can be lost
     /// any more. Its write-ahead log has `unmoved` bytes of an earlier run.
     pub fn new(
         state: Arc<Mutex<State>>,
-        deferred: DeferredCommit<R>,
-        log: Log<R>,
+        deferred: DeferredCommit,
+        log: Log,
         databases: &Databases,
         unmoved: usize,
     ) -> (Self, Progress) {
@@ -100,7 +101,7 @@ impl<R: Runtime> StateMachine<R> {
             log,
             snapshots,
             positions: StateProgress::found(found),
-            cleaner: R::worker("state-checkpoint"),
+            cleaner: runtime::worker("state-checkpoint"),
             checkpointer: Arc::new(Mutex::new(Checkpointer::new(databases, &LAYOUT))),
             unmoved,
             applied,
@@ -159,7 +160,7 @@ impl<R: Runtime> StateMachine<R> {
         self.unmoved = 0;
         let (cleaner, checkpointer) = (self.cleaner.clone(), Arc::clone(&self.checkpointer));
         let deferred = self.deferred.clone();
-        drop(R::spawn(async move {
+        drop(runtime::spawn(async move {
             let for_the_rest = Arc::clone(&checkpointer);
             let moved = match cleaner.run(move || lock(&checkpointer).run()).await {
                 Ok(_) => {
@@ -180,20 +181,20 @@ impl<R: Runtime> StateMachine<R> {
     /// committed. On a disk that is nearly full, acknowledged writes could otherwise be read only
     /// once there is space again.
     fn has_room(&self) -> bool {
-        R::disk()
+        runtime::disk()
             .free_bytes(&self.directory)
             .is_ok_and(|free| free >= HELD_ROOM)
     }
 
     async fn apply_batch(
         &mut self,
-        batch: Vec<(Entry, Option<ApplyResponder<Types<R>>>)>,
+        batch: Vec<(Entry, Option<ApplyResponder<Types>>)>,
     ) -> io::Result<()> {
         let Some(last) = batch.last().map(|(entry, _)| entry.log_id) else {
             return Ok(());
         };
         self.log.wait_durable(last.index).await?;
-        stumble!(R, "buggify/apply.begun");
+        fault_point!("buggify/apply.begun");
         let decoded = Batch::new(&batch).map_err(io::Error::other)?;
         let brief = decoded.is_brief();
         let mut responders = batch.into_iter().map(|(_, responder)| responder);
@@ -202,7 +203,7 @@ impl<R: Runtime> StateMachine<R> {
             let may_hold = self.deferred.is_holding() || self.has_room();
             let positions = self.positions.clone();
             let apply = move |state: &mut State| {
-                let applied = part.apply::<R>(state, may_hold)?;
+                let applied = part.apply(state, may_hold)?;
                 // Under the state's lock, as durable points are noted.
                 positions.note_applied(convert::log_id_in(&applied.last));
                 Ok::<_, StateError>(applied)
@@ -215,14 +216,14 @@ impl<R: Runtime> StateMachine<R> {
             let applied = applied.map_err(io::Error::other)?;
             self.log.check_invariants();
             for event in applied.events {
-                R::observe(|| event);
+                runtime::observe(|| event);
             }
             let last = applied.last;
-            R::observe(|| Event::Applied {
+            runtime::observe(|| Event::Applied {
                 last: (last.term, last.index),
                 revision: applied.revision,
             });
-            stumble!(R, "buggify/apply.committed");
+            fault_point!("buggify/apply.committed");
             for (answer, responder) in applied.answers.into_iter().zip(&mut responders) {
                 if let (Some(answer), Some(responder)) = (answer, responder) {
                     responder.send(answer);
@@ -264,8 +265,8 @@ fn meta(applied: &Applied) -> SnapshotMeta {
 }
 
 /// Makes a durable point, which is a snapshot.
-pub struct Builder<R: Runtime> {
-    deferred: DeferredCommit<R>,
+pub struct Builder {
+    deferred: DeferredCommit,
     snapshots: Snapshots,
     positions: StateProgress,
 }
@@ -280,7 +281,7 @@ fn durable_point(state: &mut State, positions: &StateProgress) -> Result<Applied
     Ok(state.applied())
 }
 
-impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
+impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Content;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -290,7 +291,7 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
             .run(move |state| durable_point(state, &positions))
             .await
             .map_err(io::Error::other)?;
-        stumble!(R, "buggify/snapshot.durable");
+        fault_point!("buggify/snapshot.durable");
         Ok(Snapshot {
             meta: meta(&durable),
             snapshot: Content::Here(self.snapshots.clone()),
@@ -298,9 +299,9 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
     }
 }
 
-impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Content;
-    type SnapshotBuilder = Builder<R>;
+    type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let applied = lock(&self.state).applied();
@@ -312,12 +313,12 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
-        S: Stream<Item = Result<EntryResponder<Types<R>>, io::Error>> + Unpin + OptionalSend,
+        S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some((entry, responder)) = entries.try_next().await? {
             bytes += entry.payload.weight();
-            let compared = R::OBSERVED && observe::is_compared(entry.log_id.index);
+            let compared = runtime::is_observed() && observe::is_compared(entry.log_id.index);
             batch.push((entry, responder));
             if batch.len() >= BATCH_ENTRIES || bytes >= BATCH_BYTES || compared {
                 self.apply_batch(std::mem::take(&mut batch)).await?;
@@ -327,7 +328,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         self.apply_batch(batch).await
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder<R> {
+    async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
             deferred: self.deferred.clone(),
             snapshots: self.snapshots.clone(),
@@ -340,7 +341,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         meta: &SnapshotMeta,
         content: Content,
     ) -> Result<(), io::Error> {
-        stumble!(R, "buggify/snapshot.received");
+        fault_point!("buggify/snapshot.received");
         let positions = self.positions.clone();
         let install = move |state: &mut State| {
             let installed = match &content {
@@ -357,8 +358,8 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             // A start goes by what the state itself says.
             return Err(io::Error::other("a snapshot is not what its head says"));
         }
-        stumble!(R, "buggify/snapshot.installed");
-        R::observe(|| Event::Installed {
+        fault_point!("buggify/snapshot.installed");
+        runtime::observe(|| Event::Installed {
             last: last.map_or((0, 0), |id| (term_of(&id), id.index)),
         });
         let _ = self.applied.send(last.map_or(0, |id| id.index));
@@ -398,11 +399,10 @@ mod tests {
     use crate::proto::store::command::Body;
     use crate::raft::journal::{self, Journal, Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
-    use crate::runtime::tokio::TokioRuntime;
     use crate::state::command;
     use crate::storage::sqlite::OpenMode;
 
-    type Real = Types<TokioRuntime>;
+    type Real = Types;
 
     /// The damage is met only after the entries before it were applied, so that not all entries
     /// were read at once.
@@ -432,14 +432,13 @@ mod tests {
         let entries: Vec<Entry> = (0..20).map(entry).collect();
         journal.write(&[Step::Append(entries)], &piggyback).unwrap();
         drop(journal);
-        let log = Log::<TokioRuntime>::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
+        let log = Log::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
         let beside = rusqlite::Connection::open(databases.path(journal::LAYOUT.file)).unwrap();
         let catch_up = async || {
             let state = Arc::new(Mutex::new(
                 State::open(&databases, OpenMode::CreateIfMissing).unwrap(),
             ));
-            let deferred =
-                DeferredCommit::new(Arc::clone(&state), TokioRuntime::worker("state-writer"));
+            let deferred = DeferredCommit::new(Arc::clone(&state), runtime::worker("state-writer"));
             let mut machine =
                 StateMachine::new(Arc::clone(&state), deferred, log.clone(), &databases, 0);
             let caught_up = machine.0.catch_up().await;
@@ -454,7 +453,7 @@ mod tests {
         assert!(applied.is_some_and(|index| (3..15).contains(&index)));
         assert_eq!(beside.execute(flip, []).unwrap(), 1);
         while databases.open_connections(&LAYOUT) > 0 {
-            TokioRuntime::sleep(std::time::Duration::from_millis(1)).await;
+            runtime::sleep(std::time::Duration::from_millis(1)).await;
         }
         assert_eq!(catch_up().await, (Ok(()), Some(18)));
     }
@@ -474,7 +473,7 @@ mod tests {
     }
 
     /// Applies the entries up to `last`.
-    async fn apply_up_to(machine: &mut StateMachine<TokioRuntime>, last: u64) {
+    async fn apply_up_to(machine: &mut StateMachine, last: u64) {
         let first = machine.applied_state().await.unwrap().0;
         let first = first.map_or(0, |id| id.index + 1);
         let entries = (first..=last).map(|index| Ok((put(index), None)));
@@ -510,26 +509,17 @@ mod tests {
 
     struct Fresh;
 
-    impl StoreBuilder<Real, Log<TokioRuntime>, StateMachine<TokioRuntime>, tempfile::TempDir>
-        for Fresh
-    {
+    impl StoreBuilder<Real, Log, StateMachine, tempfile::TempDir> for Fresh {
         async fn build(
             &self,
-        ) -> Result<
-            (
-                tempfile::TempDir,
-                Log<TokioRuntime>,
-                StateMachine<TokioRuntime>,
-            ),
-            StorageError<Real>,
-        > {
+        ) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<Real>> {
             let directory = tempfile::tempdir().unwrap();
             let databases = Databases::new(directory.path(), None);
             let log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
             let state = Arc::new(Mutex::new(
                 State::open(&databases, OpenMode::CreateIfMissing).unwrap(),
             ));
-            let worker = TokioRuntime::worker("state-writer");
+            let worker = runtime::worker("state-writer");
             let deferred = DeferredCommit::new(Arc::clone(&state), worker);
             let (machine, _) = StateMachine::new(state, deferred, log.clone(), &databases, 0);
             Ok((directory, log, machine))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::journal::{self, Journal, PeerPosition};
 use super::log::Log;
 use crate::ids::NodeId;
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{self, State, StateError};
 use crate::storage::sqlite::{DatabaseError, Databases, Layout, OpenMode};
@@ -94,15 +94,15 @@ pub(super) fn cause_of(error: impl std::fmt::Display) -> String {
 }
 
 /// The open databases of a replica.
-pub(super) struct OpenStores<R: Runtime> {
-    pub(super) log: Log<R>,
+pub(super) struct OpenStores {
+    pub(super) log: Log,
     pub(super) state: State,
     pub(super) readers: Arc<Readers>,
     /// Bytes of the state's write-ahead log.
     pub(super) unmoved: usize,
 }
 
-impl<R: Runtime> OpenStores<R> {
+impl OpenStores {
     /// Opens log and state. Nothing else may have them open.
     pub(super) async fn open(
         databases: &Databases,
@@ -110,8 +110,8 @@ impl<R: Runtime> OpenStores<R> {
         node: NodeId,
     ) -> Result<Self, StartError> {
         let rewritten = databases.clone();
-        let unmoved = R::blocking(move || rewrite_wals::<R>(&rewritten)).await?;
-        let log = Log::<R>::open(databases, stores.mode(), node)?;
+        let unmoved = runtime::blocking(move || rewrite_wals(&rewritten)).await?;
+        let log = Log::open(databases, stores.mode(), node)?;
         let mut state = State::open(databases, stores.mode())?;
         // openraft purges its log up to what the state says it applied, without asking, so that has
         // to be durable first.
@@ -131,8 +131,8 @@ impl<R: Runtime> OpenStores<R> {
 ///
 /// # Errors
 /// When they cannot be created.
-pub fn make_stores<R: Runtime>(databases: &Databases) -> Result<(), StartError> {
-    rewrite_wals::<R>(databases)?;
+pub fn make_stores(databases: &Databases) -> Result<(), StartError> {
+    rewrite_wals(databases)?;
     Journal::open(databases, OpenMode::CreateIfMissing)?;
     State::open(databases, OpenMode::CreateIfMissing)?.make_durable()?;
     Ok(())
@@ -147,10 +147,10 @@ pub(super) fn is_open(databases: &Databases) -> bool {
 
 /// Makes certain what the stores will hold when they are opened, and answers the bytes of the
 /// state's write-ahead log.
-fn rewrite_wals<R: Runtime>(databases: &Databases) -> Result<usize, DatabaseError> {
-    let disk = R::disk();
-    databases.rewrite_wal(&disk, &journal::LAYOUT)?;
-    let unmoved = databases.rewrite_wal(&disk, &state::LAYOUT)?;
+fn rewrite_wals(databases: &Databases) -> Result<usize, DatabaseError> {
+    let disk = runtime::disk();
+    databases.rewrite_wal(&*disk, &journal::LAYOUT)?;
+    let unmoved = databases.rewrite_wal(&*disk, &state::LAYOUT)?;
     Ok(usize::try_from(unmoved).unwrap_or(usize::MAX))
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::marker::PhantomData;
 
 use bytes::Bytes;
 use openraft::entry::RaftPayload;
@@ -13,14 +12,13 @@ use openraft::{EmptyNode, OptionalSend, RaftTypeConfig};
 
 use super::runtime::RaftRuntime;
 use crate::ids::NodeId;
-use crate::runtime::Runtime;
 use crate::state::Response;
 
-/// The type configuration of openraft over a runtime `R`.
+/// The type configuration of openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Types<R>(PhantomData<R>);
+pub struct Types;
 
-impl<R: Runtime> RaftTypeConfig for Types<R> {
+impl RaftTypeConfig for Types {
     type D = Proposal;
     type R = Response;
     type NodeId = NodeId;
@@ -33,7 +31,7 @@ impl<R: Runtime> RaftTypeConfig for Types<R> {
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = Payload;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Payload>;
-    type AsyncRuntime = RaftRuntime<R>;
+    type AsyncRuntime = RaftRuntime;
     type Responder<T>
         = OneshotResponder<Self, T>
     where
@@ -125,7 +123,7 @@ impl RaftPayload for Payload {
 }
 
 /// A running Raft instance.
-pub type NodeRaft<R> = openraft::Raft<Types<R>, super::state_machine::StateMachine<R>>;
+pub type NodeRaft = openraft::Raft<Types, super::state_machine::StateMachine>;
 /// Identity of a log entry.
 pub type LogId = openraft::LogId<leader_id_std::CommittedLeaderId<u64>>;
 /// A vote.
@@ -148,7 +146,7 @@ pub type Snapshot = openraft::Snapshot<
     super::snapshot::Content,
 >;
 /// The metrics that openraft publishes about itself.
-pub type Metrics<R> = openraft::RaftMetrics<Types<R>>;
+pub type Metrics = openraft::RaftMetrics<Types>;
 
 /// The log id at `index` of `term`.
 #[must_use]

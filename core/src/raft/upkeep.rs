@@ -8,7 +8,7 @@ use super::full_disk::Defragmenter;
 use super::instance::{CurrentInstance, Instance};
 use super::log_size::{FreeSpace, cut};
 use super::types::LogId;
-use crate::runtime::Runtime;
+use crate::runtime;
 use crate::state::Sweep;
 use crate::storage::sqlite::Databases;
 
@@ -16,13 +16,13 @@ use crate::storage::sqlite::Databases;
 const SWEEP: u32 = 1_000;
 
 /// Removes from log and state what is no longer needed.
-pub struct Upkeep<R: Runtime> {
-    instance: Arc<CurrentInstance<R>>,
+pub struct Upkeep {
+    instance: Arc<CurrentInstance>,
     databases: Databases,
 }
 
-impl<R: Runtime> Upkeep<R> {
-    pub(super) fn new(instance: Arc<CurrentInstance<R>>, databases: Databases) -> Self {
+impl Upkeep {
+    pub(super) fn new(instance: Arc<CurrentInstance>, databases: Databases) -> Self {
         Self {
             instance,
             databases,
@@ -43,15 +43,15 @@ impl<R: Runtime> Upkeep<R> {
             match step.await.map_err(io::Error::other)? {
                 Sweep::Done => return Ok(()),
                 // Let the writes that came meanwhile go first.
-                Sweep::More => R::sleep(Duration::from_millis(1)).await,
-                Sweep::Pinned => R::sleep(Duration::from_millis(500)).await,
+                Sweep::More => runtime::sleep(Duration::from_millis(1)).await,
+                Sweep::Pinned => runtime::sleep(Duration::from_millis(500)).await,
             }
         }
     }
 
     /// Gives free pages of the databases back to the file system, while Raft runs.
     #[must_use]
-    pub fn defragmenter(&self) -> Option<Defragmenter<R>> {
+    pub fn defragmenter(&self) -> Option<Defragmenter> {
         self.instance.with(|instance| Defragmenter {
             log: instance.log.clone(),
             state: instance.deferred.clone(),
@@ -66,7 +66,7 @@ impl<R: Runtime> Upkeep<R> {
     /// openraft postpones a purge while it sends the same entries to a follower.
     pub async fn shorten_log(&self, room: FreeSpace) {
         let excess =
-            |instance: &Instance<R>| Some((instance.log.excess(room)?, instance.raft.clone()));
+            |instance: &Instance| Some((instance.log.excess(room)?, instance.raft.clone()));
         let Some((excess, raft)) = self.instance.with(excess).flatten() else {
             return;
         };

@@ -19,7 +19,6 @@ use super::provider::{clock, crypto};
 use super::validity::Validity;
 use super::verifier::{ApiClientVerifier, PeerVerifier, PinnedVerifier};
 use crate::membership::SharedView;
-use crate::runtime::Runtime;
 
 /// ALPN protocol between members.
 pub const PEER_PROTOCOL: &[u8] = b"quorate-peer/1";
@@ -100,12 +99,12 @@ impl Credentials {
 }
 
 /// Accepts members.
-pub fn peer_server<R: Runtime>(
+pub fn peer_server(
     credentials: &Credentials,
     view: SharedView,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = Arc::new(PeerVerifier::new(view, crypto::<R>()));
-    server::<R>(
+    let verifier = Arc::new(PeerVerifier::new(view, crypto()));
+    server(
         credentials,
         Some(verifier),
         &[PEER_PROTOCOL, FORWARD_PROTOCOL],
@@ -113,42 +112,40 @@ pub fn peer_server<R: Runtime>(
 }
 
 /// Dials members.
-pub fn peer_client<R: Runtime>(
+pub fn peer_client(
     credentials: &Credentials,
     view: SharedView,
 ) -> Result<Arc<ClientConfig>, TlsError> {
-    let verifier = Arc::new(PeerVerifier::new(view, crypto::<R>()));
-    let config = client_builder::<R>(verifier)?.with_client_cert_resolver(credentials.shown());
+    let verifier = Arc::new(PeerVerifier::new(view, crypto()));
+    let config = client_builder(verifier)?.with_client_cert_resolver(credentials.shown());
     Ok(finish_client(config, PEER_PROTOCOL))
 }
 
 /// Accepts strangers that want to join. They have no certificate yet, and reach only the join
 /// service.
-pub fn stranger_server<R: Runtime>(
-    credentials: &Credentials,
-) -> Result<Arc<ServerConfig>, TlsError> {
-    server::<R>(credentials, None, &[JOIN_PROTOCOL])
+pub fn stranger_server(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+    server(credentials, None, &[JOIN_PROTOCOL])
 }
 
 /// Dials a member as a stranger. Trusts only CAs with these key hashes.
-pub fn joiner_client<R: Runtime>(pins: Vec<KeyHash>) -> Result<Arc<ClientConfig>, TlsError> {
-    let verifier = Arc::new(PinnedVerifier::new(pins, crypto::<R>()));
-    let config = client_builder::<R>(verifier)?.with_no_client_auth();
+pub fn joiner_client(pins: Vec<KeyHash>) -> Result<Arc<ClientConfig>, TlsError> {
+    let verifier = Arc::new(PinnedVerifier::new(pins, crypto()));
+    let config = client_builder(verifier)?.with_no_client_auth();
     Ok(finish_client(config, JOIN_PROTOCOL))
 }
 
 /// Accepts clients of the etcd API, which must show a certificate of this cluster.
-pub fn api_server<R: Runtime>(
+pub fn api_server(
     credentials: &Credentials,
     view: SharedView,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = Arc::new(ApiClientVerifier::new(view, crypto::<R>()));
-    server::<R>(credentials, Some(verifier), &[HTTP2_PROTOCOL])
+    let verifier = Arc::new(ApiClientVerifier::new(view, crypto()));
+    server(credentials, Some(verifier), &[HTTP2_PROTOCOL])
 }
 
 /// Dials the etcd API of a cluster whose CAs are `trusted`, with the key and certificates of a
 /// client or node.
-pub fn api_client<R: Runtime>(
+pub fn api_client(
     trusted: &[CertificateDer<'static>],
     chain: Vec<CertificateDer<'static>>,
     key: &PrivateKey,
@@ -157,22 +154,21 @@ pub fn api_client<R: Runtime>(
     for certificate in trusted {
         roots.add(certificate.clone())?;
     }
-    let builder = ClientConfig::builder_with_details(crypto::<R>(), clock::<R>())
-        .with_protocol_versions(&[&TLS13])?;
+    let builder =
+        ClientConfig::builder_with_details(crypto(), clock()).with_protocol_versions(&[&TLS13])?;
     let config = builder
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key.to_pkcs8())?;
     Ok(finish_client(config, HTTP2_PROTOCOL))
 }
 
-fn server<R: Runtime>(
+fn server(
     credentials: &Credentials,
     clients: Option<Arc<dyn ClientCertVerifier>>,
     protocols: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let builder: ConfigBuilder<ServerConfig, WantsVerifier> =
-        ServerConfig::builder_with_details(crypto::<R>(), clock::<R>())
-            .with_protocol_versions(&[&TLS13])?;
+        ServerConfig::builder_with_details(crypto(), clock()).with_protocol_versions(&[&TLS13])?;
     let builder = match clients {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
@@ -185,11 +181,11 @@ fn server<R: Runtime>(
     Ok(Arc::new(config))
 }
 
-fn client_builder<R: Runtime>(
+fn client_builder(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, TlsError> {
-    let builder = ClientConfig::builder_with_details(crypto::<R>(), clock::<R>())
-        .with_protocol_versions(&[&TLS13])?;
+    let builder =
+        ClientConfig::builder_with_details(crypto(), clock()).with_protocol_versions(&[&TLS13])?;
     // This is safe: each verifier runs the ordinary one and then rejects more.
     Ok(builder
         .dangerous()

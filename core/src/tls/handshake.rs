@@ -4,7 +4,6 @@
 //! message selects the configuration, so a stranger reaches only the join service.
 
 use std::io;
-use std::marker::PhantomData;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -22,7 +21,7 @@ use super::peer::{Standing, judge, judge_api_client};
 use super::{PeerRefusal, TlsError, Validity};
 use crate::ids::{ClusterId, LogIndex, NodeId};
 use crate::membership::SharedView;
-use crate::runtime::{Runtime, Stream, WallTime};
+use crate::runtime::{self, Stream, WallTime};
 use crate::transport::{Dial, FORWARDED_USER, ProvenUser, Secure};
 
 /// The label under which both ends of a joiner's connection export the bytes that its proof signs.
@@ -81,10 +80,9 @@ impl Purpose {
 
 /// The TLS configuration of a node. Clones share it, so that all of them use a renewed certificate.
 #[derive(Clone, Debug)]
-pub struct NodeTls<R> {
+pub struct NodeTls {
     view: SharedView,
     configurations: Arc<RwLock<Arc<Configurations>>>,
-    runtime: PhantomData<fn() -> R>,
 }
 
 #[derive(Debug)]
@@ -97,31 +95,30 @@ struct Configurations {
 }
 
 impl Configurations {
-    fn new<R: Runtime>(credentials: Credentials, view: &SharedView) -> Result<Self, TlsError> {
+    fn new(credentials: Credentials, view: &SharedView) -> Result<Self, TlsError> {
         Ok(Self {
-            peer_server: config::peer_server::<R>(&credentials, view.clone())?,
-            stranger_server: config::stranger_server::<R>(&credentials)?,
-            peer_client: config::peer_client::<R>(&credentials, view.clone())?,
-            api_server: config::api_server::<R>(&credentials, view.clone())?,
+            peer_server: config::peer_server(&credentials, view.clone())?,
+            stranger_server: config::stranger_server(&credentials)?,
+            peer_client: config::peer_client(&credentials, view.clone())?,
+            api_server: config::api_server(&credentials, view.clone())?,
             credentials,
         })
     }
 }
 
-impl<R: Runtime> NodeTls<R> {
+impl NodeTls {
     /// Uses these credentials, and authorizes others by `view`.
     pub fn new(credentials: Credentials, view: SharedView) -> Result<Self, TlsError> {
-        let configurations = Configurations::new::<R>(credentials, &view)?;
+        let configurations = Configurations::new(credentials, &view)?;
         Ok(Self {
             view,
             configurations: Arc::new(RwLock::new(Arc::new(configurations))),
-            runtime: PhantomData,
         })
     }
 
     /// Uses `credentials` for new connections. Open connections keep the old certificate.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TlsError> {
-        let renewed = Arc::new(Configurations::new::<R>(credentials, &self.view)?);
+        let renewed = Arc::new(Configurations::new(credentials, &self.view)?);
         *self
             .configurations
             .write()
@@ -171,7 +168,7 @@ impl<R: Runtime> NodeTls<R> {
 
     /// Dials `node` at the addresses that the member view has at that moment.
     #[must_use]
-    pub fn dial(&self, node: NodeId) -> NodeDial<R> {
+    pub fn dial(&self, node: NodeId) -> NodeDial {
         NodeDial {
             tls: self.clone(),
             node,
@@ -182,7 +179,7 @@ impl<R: Runtime> NodeTls<R> {
 
     /// The TLS configuration for clients of the etcd API.
     #[must_use]
-    pub fn api(&self) -> ApiTls<R> {
+    pub fn api(&self) -> ApiTls {
         ApiTls(self.clone())
     }
 
@@ -196,7 +193,7 @@ impl<R: Runtime> NodeTls<R> {
     }
 }
 
-impl<R: Runtime, S: Stream> Secure<S> for NodeTls<R> {
+impl<S: Stream> Secure<S> for NodeTls {
     type Stream = Buffered<server::TlsStream<S>>;
     type Peer = Peer;
 
@@ -312,9 +309,9 @@ impl ProvenUser for ApiPeer {
 
 /// TLS for the etcd API. Clients must show a certificate of the cluster.
 #[derive(Clone, Debug)]
-pub struct ApiTls<R>(NodeTls<R>);
+pub struct ApiTls(NodeTls);
 
-impl<R: Runtime, S: Stream> Secure<S> for ApiTls<R> {
+impl<S: Stream> Secure<S> for ApiTls {
     type Stream = Buffered<server::TlsStream<S>>;
     type Peer = ApiPeer;
 
@@ -348,15 +345,15 @@ impl<R: Runtime, S: Stream> Secure<S> for ApiTls<R> {
 
 /// Dials one node and rejects every other.
 #[derive(Clone, Debug)]
-pub struct NodeDial<R> {
-    tls: NodeTls<R>,
+pub struct NodeDial {
+    tls: NodeTls,
     node: NodeId,
     purpose: Purpose,
     /// Position of the address to begin with.
     next: Arc<AtomicUsize>,
 }
 
-impl<R: Runtime> NodeDial<R> {
+impl NodeDial {
     /// The same dial, for connections that carry the requests of clients.
     #[must_use]
     pub fn forwarding(self) -> Self {
@@ -366,8 +363,8 @@ impl<R: Runtime> NodeDial<R> {
         }
     }
 
-    async fn dial_at(&self, address: &str) -> io::Result<client::TlsStream<R::Stream>> {
-        let stream = R::connect(address).await?;
+    async fn dial_at(&self, address: &str) -> io::Result<client::TlsStream<Box<dyn Stream>>> {
+        let stream = runtime::connect(address).await?;
         let configuration = Arc::clone(&self.tls.configurations().peer_client);
         let name = node_dns(self.tls.view.get().cluster, self.node);
         let connector = TlsConnector::from(configuration);
@@ -377,8 +374,8 @@ impl<R: Runtime> NodeDial<R> {
     }
 }
 
-impl<R: Runtime> Dial for NodeDial<R> {
-    type Stream = Buffered<client::TlsStream<R::Stream>>;
+impl Dial for NodeDial {
+    type Stream = Buffered<client::TlsStream<Box<dyn Stream>>>;
 
     /// Tries one address of the node after the other, until it answers. An address that does not
     /// answer can use up the time of the caller, so the next dial begins behind it.
@@ -406,13 +403,13 @@ impl<R: Runtime> Dial for NodeDial<R> {
 }
 
 /// Connects as a stranger to a member of `cluster` whose CA has one of these key hashes.
-pub async fn connect_as_stranger<R: Runtime>(
+pub async fn connect_as_stranger(
     address: &str,
     cluster: ClusterId,
     pins: Vec<KeyHash>,
-) -> io::Result<(client::TlsStream<R::Stream>, Exporter)> {
-    let configuration = config::joiner_client::<R>(pins).map_err(io::Error::other)?;
-    let stream = R::connect(address).await?;
+) -> io::Result<(client::TlsStream<Box<dyn Stream>>, Exporter)> {
+    let configuration = config::joiner_client(pins).map_err(io::Error::other)?;
+    let stream = runtime::connect(address).await?;
     let name = server_name(&cluster_dns(cluster));
     let connector = TlsConnector::from(configuration);
     let stream = connector.connect(name, stream).await?;

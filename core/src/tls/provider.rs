@@ -4,7 +4,6 @@
 //! always draws from the operating system. So in a simulation the *bytes* of a connection differ
 //! from run to run, but never their number.
 
-use std::marker::PhantomData;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,34 +15,34 @@ use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use rustls::{CipherSuite, SignatureScheme};
 
-use crate::runtime::Runtime;
+use crate::runtime;
 
 /// The runtime's secret bytes, for the random values in handshakes.
 #[derive(Debug)]
-struct Secrets<R>(PhantomData<fn() -> R>);
+struct Secrets;
 
-impl<R: Runtime> SecureRandom for Secrets<R> {
+impl SecureRandom for Secrets {
     fn fill(&self, buffer: &mut [u8]) -> Result<(), GetRandomFailed> {
-        R::secret(buffer);
+        runtime::secret(buffer);
         Ok(())
     }
 }
 
 /// The runtime's wall clock, for the dates of certificates.
 #[derive(Debug)]
-struct Clock<R>(PhantomData<fn() -> R>);
+struct Clock;
 
-impl<R: Runtime> TimeProvider for Clock<R> {
+impl TimeProvider for Clock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(
-            R::wall().millis(),
+            runtime::wall().millis(),
         )))
     }
 }
 
 /// The cryptography provider for rustls.
 #[must_use]
-pub fn crypto<R: Runtime>() -> Arc<CryptoProvider> {
+pub fn crypto() -> Arc<CryptoProvider> {
     let ring = ring_provider();
     let mut cipher_suites = ring.cipher_suites;
     // AES-128 is as strong as the one curve, and the processor calculates its SHA-256. With
@@ -53,7 +52,7 @@ pub fn crypto<R: Runtime>() -> Arc<CryptoProvider> {
         cipher_suites,
         kx_groups: vec![ring::kx_group::X25519],
         signature_verification_algorithms: ed25519_only(),
-        secure_random: &Secrets::<R>(PhantomData),
+        secure_random: &Secrets,
         key_provider: ring.key_provider,
     })
 }
@@ -69,8 +68,8 @@ fn ring_provider() -> CryptoProvider {
 
 /// The clock for rustls.
 #[must_use]
-pub fn clock<R: Runtime>() -> Arc<dyn TimeProvider> {
-    Arc::new(Clock::<R>(PhantomData))
+pub fn clock() -> Arc<dyn TimeProvider> {
+    Arc::new(Clock)
 }
 
 /// Signature algorithms for handshakes and certificates.
@@ -93,7 +92,6 @@ mod tests {
     use rustls::SupportedCipherSuite;
 
     use super::*;
-    use crate::runtime::tokio::TokioRuntime;
 
     #[test]
     fn suite_of_the_quickest_hash_is_offered_first_and_no_other_is_left_out() {
@@ -101,7 +99,7 @@ mod tests {
             let suites = provider.cipher_suites.iter();
             suites.map(SupportedCipherSuite::suite).collect::<Vec<_>>()
         };
-        let offered = suites(&crypto::<TokioRuntime>());
+        let offered = suites(&crypto());
         assert_eq!(offered[0], CipherSuite::TLS13_AES_128_GCM_SHA256);
         let known = suites(&ring_provider());
         assert_eq!(offered.len(), known.len());

@@ -17,8 +17,7 @@ use super::*;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::{MemberView, SharedView};
 use crate::proto::store;
-use crate::runtime::tokio::TokioRuntime as World;
-use crate::runtime::{Runtime, WallTime};
+use crate::runtime::{self, WallTime};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 const YEAR: Duration = Duration::from_secs(366 * 24 * 3_600);
@@ -38,7 +37,7 @@ impl Cluster {
     fn new(id: ClusterId, authority_seed: u8) -> Self {
         let key = PrivateKey::from_seed([authority_seed; 32]);
         let serial = Serial::from_secret([authority_seed; 16]);
-        let authority = Authority::create(id, key, serial, World::wall() - YEAR * 3).unwrap();
+        let authority = Authority::create(id, key, serial, runtime::wall() - YEAR * 3).unwrap();
         let mut view = MemberView::empty(id, Epoch(1), vec![authority.certificate().clone()]);
         view.index = LogIndex(50);
         for node in 1..=3 {
@@ -95,7 +94,7 @@ impl Cluster {
     }
 
     fn credentials(&self, node: u64) -> Credentials {
-        self.issue(node, 10, World::wall())
+        self.issue(node, 10, runtime::wall())
     }
 }
 
@@ -138,8 +137,8 @@ fn between(
     client: &Credentials,
     server: &Credentials,
 ) -> Result<(ClientConnection, ServerConnection), Error> {
-    let client = config::peer_client::<World>(client, cluster.shared()).unwrap();
-    let server = config::peer_server::<World>(server, cluster.shared()).unwrap();
+    let client = config::peer_client(client, cluster.shared()).unwrap();
+    let server = config::peer_server(server, cluster.shared()).unwrap();
     shake(client, server, &node_dns(cluster.id, NodeId(1)))
 }
 
@@ -153,7 +152,7 @@ fn as_joiner(
     server: Arc<ServerConfig>,
 ) -> Result<(ClientConnection, ServerConnection), Error> {
     shake(
-        config::joiner_client::<World>(vec![pin]).unwrap(),
+        config::joiner_client(vec![pin]).unwrap(),
         server,
         &cluster_dns(cluster),
     )
@@ -179,16 +178,17 @@ fn members_meet_over_tls_1_3() {
 #[test]
 fn an_expired_certificate_is_refused_on_either_side() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let old = cluster.issue(2, 10, World::wall() - YEAR);
+    let old = cluster.issue(2, 10, runtime::wall() - YEAR);
     assert!(refusal(between(&cluster, &old, &cluster.credentials(1))).contains("expired"));
-    let old = cluster.issue(1, 10, World::wall() - YEAR);
+    let old = cluster.issue(1, 10, runtime::wall() - YEAR);
     assert!(refusal(between(&cluster, &cluster.credentials(2), &old)).contains("expired"));
 }
 
 #[test]
 fn a_signer_whose_clock_is_a_day_ahead_locks_nobody_out() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let issued = |node, hours| cluster.issue(node, 10, World::wall() + Duration::from_hours(hours));
+    let issued =
+        |node, hours| cluster.issue(node, 10, runtime::wall() + Duration::from_hours(hours));
     for hours in [0, 2, 24] {
         between(&cluster, &issued(2, hours), &cluster.credentials(1)).unwrap();
         between(&cluster, &cluster.credentials(2), &issued(1, hours)).unwrap();
@@ -198,7 +198,7 @@ fn a_signer_whose_clock_is_a_day_ahead_locks_nobody_out() {
     let refused = between(&cluster, &cluster.credentials(2), &issued(1, 26));
     assert!(refusal(refused).contains("not valid yet"));
     let foreign = Cluster::new(CLUSTER, 101);
-    let early = foreign.issue(2, 10, World::wall() + Duration::from_hours(2));
+    let early = foreign.issue(2, 10, runtime::wall() + Duration::from_hours(2));
     assert!(between(&cluster, &early, &cluster.credentials(1)).is_err());
 }
 
@@ -268,8 +268,8 @@ fn a_removed_node_is_refused_from_the_moment_the_view_says_so() {
 fn one_configuration_follows_the_view() {
     let cluster = Cluster::new(CLUSTER, 100);
     let view = cluster.shared();
-    let server = config::peer_server::<World>(&cluster.credentials(1), view.clone()).unwrap();
-    let client = config::peer_client::<World>(&cluster.credentials(2), cluster.shared()).unwrap();
+    let server = config::peer_server(&cluster.credentials(1), view.clone()).unwrap();
+    let client = config::peer_client(&cluster.credentials(2), cluster.shared()).unwrap();
     let name = node_dns(CLUSTER, NodeId(1));
     shake(Arc::clone(&client), Arc::clone(&server), &name).unwrap();
     let mut later = cluster.view.clone();
@@ -284,13 +284,13 @@ fn a_node_admitted_later_than_this_one_has_applied_is_let_in() {
     let cluster = Cluster::new(CLUSTER, 100);
     between(
         &cluster,
-        &cluster.issue(9, 51, World::wall()),
+        &cluster.issue(9, 51, runtime::wall()),
         &cluster.credentials(1),
     )
     .unwrap();
     let message = refusal(between(
         &cluster,
-        &cluster.issue(9, 50, World::wall()),
+        &cluster.issue(9, 50, runtime::wall()),
         &cluster.credentials(1),
     ));
     assert!(message.contains("Unknown"), "{message}");
@@ -312,7 +312,7 @@ fn the_dialler_insists_on_the_node_it_dialled() {
 fn another_nodes_name_among_the_hosts_does_not_make_a_node_that_other() {
     let cluster = Cluster::new(CLUSTER, 100);
     let hosts = vec![node_dns(CLUSTER, NodeId(1))];
-    let impostor = cluster.issue_for(3, 10, World::wall(), hosts);
+    let impostor = cluster.issue_for(3, 10, runtime::wall(), hosts);
     let message = refusal(between(&cluster, &cluster.credentials(2), &impostor));
     assert!(message.contains("NotValidForName"), "{message}");
 }
@@ -323,19 +323,19 @@ fn the_api_takes_members_only_and_none_from_the_future() {
     let trusted = cluster.view.trusted.clone();
     let shake_as = |node: &Credentials| {
         let chain = vec![node.certificate().clone(), trusted[0].clone()];
-        let client = config::api_client::<World>(&trusted, chain, node.key()).unwrap();
-        let api = config::api_server::<World>(&cluster.credentials(1), cluster.shared());
+        let client = config::api_client(&trusted, chain, node.key()).unwrap();
+        let api = config::api_server(&cluster.credentials(1), cluster.shared());
         shake(client, api.unwrap(), "localhost")
     };
     shake_as(&cluster.credentials(2)).unwrap();
-    let message = refusal(shake_as(&cluster.issue(9, 51, World::wall())));
+    let message = refusal(shake_as(&cluster.issue(9, 51, runtime::wall())));
     assert!(message.contains("Unknown"), "{message}");
 }
 
 #[test]
 fn a_stranger_cannot_use_the_members_door() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let server = config::peer_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let server = config::peer_server(&cluster.credentials(1), cluster.shared()).unwrap();
     let pin = cluster.authority.key().public().hash();
     let refused = as_joiner(CLUSTER, pin, server);
     assert!(refused.is_err());
@@ -345,15 +345,15 @@ fn a_stranger_cannot_use_the_members_door() {
 fn a_client_of_the_api_is_no_peer_and_gets_into_the_api_only() {
     let cluster = Cluster::new(CLUSTER, 100);
     let key = PrivateKey::from_seed([50; 32]);
-    let validity = Validity::starting(World::wall(), YEAR);
+    let validity = Validity::starting(runtime::wall(), YEAR);
     let serial = Serial::from_secret([1; 16]);
     let certificate = cluster
         .authority
         .issue_client("kube-apiserver", key.public(), serial, validity)
         .unwrap();
     let trusted = cluster.view.trusted.clone();
-    let client = || config::api_client::<World>(&trusted, vec![certificate.clone()], &key).unwrap();
-    let api = config::api_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let client = || config::api_client(&trusted, vec![certificate.clone()], &key).unwrap();
+    let api = config::api_server(&cluster.credentials(1), cluster.shared()).unwrap();
     shake(client(), Arc::clone(&api), "localhost").unwrap();
     assert!(
         Credentials::new(key.clone(), certificate.clone(), trusted[0].clone()).is_err(),
@@ -362,7 +362,7 @@ fn a_client_of_the_api_is_no_peer_and_gets_into_the_api_only() {
 
     let mut as_peer = (*client()).clone();
     as_peer.alpn_protocols = vec![config::PEER_PROTOCOL.to_vec()];
-    let peers = config::peer_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let peers = config::peer_server(&cluster.credentials(1), cluster.shared()).unwrap();
     assert!(
         refusal(shake(
             Arc::new(as_peer),
@@ -377,7 +377,7 @@ fn a_client_of_the_api_is_no_peer_and_gets_into_the_api_only() {
         .authority
         .issue_client("kube-apiserver", key.public(), serial, validity)
         .unwrap();
-    let forged = config::api_client::<World>(&trusted, vec![forged], &key).unwrap();
+    let forged = config::api_client(&trusted, vec![forged], &key).unwrap();
     assert!(refusal(shake(forged, api, "localhost")).contains("UnknownIssuer"));
 }
 
@@ -385,7 +385,7 @@ fn a_client_of_the_api_is_no_peer_and_gets_into_the_api_only() {
 fn the_pinned_authority_is_the_only_root() {
     let cluster = Cluster::new(CLUSTER, 100);
     let pin = cluster.authority.key().public().hash();
-    let server = config::stranger_server::<World>(&cluster.credentials(1)).unwrap();
+    let server = config::stranger_server(&cluster.credentials(1)).unwrap();
     let (client, server) = as_joiner(CLUSTER, pin, server).unwrap();
     let exporter = |bytes: Result<[u8; 32], Error>| bytes.unwrap();
     assert_eq!(
@@ -398,7 +398,7 @@ fn the_pinned_authority_is_the_only_root() {
 fn a_man_in_the_middle_with_his_own_authority_shows_no_pinned_key() {
     let cluster = Cluster::new(CLUSTER, 100);
     let middle = Cluster::new(CLUSTER, 101);
-    let server = config::stranger_server::<World>(&middle.credentials(1)).unwrap();
+    let server = config::stranger_server(&middle.credentials(1)).unwrap();
     let message = refusal(as_joiner(
         CLUSTER,
         cluster.authority.key().public().hash(),
@@ -420,7 +420,7 @@ fn appending_the_public_certificate_of_the_authority_does_not_help() {
         cluster.authority.certificate().clone(),
     )
     .unwrap();
-    let server = config::stranger_server::<World>(&credentials).unwrap();
+    let server = config::stranger_server(&credentials).unwrap();
     let message = refusal(as_joiner(
         CLUSTER,
         cluster.authority.key().public().hash(),
@@ -432,7 +432,7 @@ fn appending_the_public_certificate_of_the_authority_does_not_help() {
 #[test]
 fn a_joiner_insists_on_the_cluster_that_its_line_names() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let server = config::stranger_server::<World>(&cluster.credentials(1)).unwrap();
+    let server = config::stranger_server(&cluster.credentials(1)).unwrap();
     let message = refusal(as_joiner(
         ClusterId(0xc2),
         cluster.authority.key().public().hash(),
@@ -444,7 +444,7 @@ fn a_joiner_insists_on_the_cluster_that_its_line_names() {
 #[test]
 fn plain_text_gets_nowhere() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let server = config::peer_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let server = config::peer_server(&cluster.credentials(1), cluster.shared()).unwrap();
     let mut server = ServerConnection::new(server).unwrap();
     let mut bytes: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let read: io::Result<usize> = server.read_tls(&mut bytes);
@@ -455,8 +455,8 @@ fn plain_text_gets_nowhere() {
 #[test]
 fn nothing_is_resumed() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let client = config::peer_client::<World>(&cluster.credentials(2), cluster.shared()).unwrap();
-    let server = config::peer_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let client = config::peer_client(&cluster.credentials(2), cluster.shared()).unwrap();
+    let server = config::peer_server(&cluster.credentials(1), cluster.shared()).unwrap();
     for _ in 0..3 {
         let (client, server) = shake(
             Arc::clone(&client),
@@ -475,10 +475,10 @@ fn nothing_is_resumed() {
 fn a_client_that_wants_to_resume_is_shaken_in_full() {
     let cluster = Cluster::new(CLUSTER, 100);
     let mut eager =
-        (*config::peer_client::<World>(&cluster.credentials(2), cluster.shared()).unwrap()).clone();
+        (*config::peer_client(&cluster.credentials(2), cluster.shared()).unwrap()).clone();
     eager.resumption = rustls::client::Resumption::in_memory_sessions(8);
     let eager = Arc::new(eager);
-    let server = config::peer_server::<World>(&cluster.credentials(1), cluster.shared()).unwrap();
+    let server = config::peer_server(&cluster.credentials(1), cluster.shared()).unwrap();
     for _ in 0..3 {
         let (client, _) = shake(
             Arc::clone(&eager),
@@ -494,18 +494,18 @@ fn a_client_that_wants_to_resume_is_shaken_in_full() {
 #[test]
 fn a_renewed_certificate_is_as_good_as_the_first() {
     let cluster = Cluster::new(CLUSTER, 100);
-    let first = cluster.issue(2, 10, World::wall() - YEAR * 3 / 4);
+    let first = cluster.issue(2, 10, runtime::wall() - YEAR * 3 / 4);
     assert!(
         Validity::of(first.certificate())
             .unwrap()
-            .needs_renewal(World::wall())
+            .needs_renewal(runtime::wall())
     );
     between(&cluster, &first, &cluster.credentials(1)).unwrap();
     let renewed = cluster.credentials(2);
     assert!(
         !Validity::of(renewed.certificate())
             .unwrap()
-            .needs_renewal(World::wall())
+            .needs_renewal(runtime::wall())
     );
     assert_ne!(first.certificate(), renewed.certificate());
     between(&cluster, &renewed, &cluster.credentials(1)).unwrap();

@@ -15,7 +15,6 @@
 
 use std::error::Error;
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -33,7 +32,7 @@ use tonic::Status;
 
 use super::hyper_rt::{RuntimeTimer, TaskExecutor};
 use super::{Body, Dial, Windows, deadline};
-use crate::runtime::{Instant, Runtime, timeout};
+use crate::runtime::{self, Instant};
 
 /// Timeouts of a channel and its connection.
 #[derive(Clone, Debug)]
@@ -47,9 +46,9 @@ pub struct ChannelOptions {
     /// How long the answer to a ping may take before the connection is dropped.
     pub keepalive_timeout: Duration,
     /// The backoff after the first failed dial. Each further failure doubles it.
-    pub rest_min: Duration,
+    pub backoff_min: Duration,
     /// The longest backoff.
-    pub rest_max: Duration,
+    pub backoff_max: Duration,
 }
 
 /// By default h2 forgets a reset stream after one second of the process's clock, even in a
@@ -65,20 +64,19 @@ pub struct LongLived;
 
 /// A request extension: the deadline of a call that has none of its own, in place of the channel's.
 #[derive(Clone, Copy, Debug)]
-pub struct AnswerWithin(pub Duration);
+pub struct ResponseTimeout(pub Duration);
 
 type Sender = SendRequest<Body>;
 type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Sender, String>> + Send + Sync>;
 
 /// Calls to one peer. A clone is another handle on the same connection.
-pub struct Channel<R: Runtime>(Arc<Shared<R>>);
+pub struct Channel(Arc<Shared>);
 
-struct Shared<R> {
+struct Shared {
     connect: Connect,
     options: ChannelOptions,
     authority: Authority,
     state: Mutex<State>,
-    runtime: std::marker::PhantomData<fn() -> R>,
 }
 
 struct State {
@@ -94,13 +92,13 @@ enum Link {
     Dialing(Vec<oneshot::Sender<Result<Sender, NotSent>>>),
     Open(Sender),
     /// The last dial failed for this reason. The next one comes after the backoff.
-    Resting {
+    BackingOff {
         until: Instant,
         reason: String,
     },
 }
 
-impl<R: Runtime> Channel<R> {
+impl Channel {
     /// Creates a channel to the peer that `dial` reaches, without dialing.
     pub fn new<D: Dial>(dial: D, options: ChannelOptions) -> Self {
         Self::with_windows(dial, options, Windows::RESPONSES)
@@ -111,7 +109,7 @@ impl<R: Runtime> Channel<R> {
         let dial = Arc::new(dial);
         let with = options.clone();
         let connect: Connect =
-            Box::new(move || Box::pin(connect::<R, D>(Arc::clone(&dial), with.clone(), windows)));
+            Box::new(move || Box::pin(connect::<D>(Arc::clone(&dial), with.clone(), windows)));
         Self(Arc::new(Shared {
             connect,
             options,
@@ -120,7 +118,6 @@ impl<R: Runtime> Channel<R> {
                 link: Link::Idle,
                 failures: 0,
             }),
-            runtime: std::marker::PhantomData,
         }))
     }
 
@@ -135,11 +132,11 @@ impl<R: Runtime> Channel<R> {
     async fn call(
         self,
         request: http::Request<tonic::body::Body>,
-    ) -> Result<http::Response<ChannelBody<R>>, Status> {
-        let own = request.extensions().get::<AnswerWithin>();
-        let without = own.map_or(self.0.options.call_timeout, |AnswerWithin(limit)| *limit);
+    ) -> Result<http::Response<ChannelBody>, Status> {
+        let own = request.extensions().get::<ResponseTimeout>();
+        let without = own.map_or(self.0.options.call_timeout, |ResponseTimeout(limit)| *limit);
         let limit = deadline::from_headers(request.headers()).unwrap_or(without);
-        let mut sleep = Box::pin(R::sleep(limit));
+        let mut sleep = runtime::sleep(limit);
         let long_lived = request.extensions().get::<LongLived>().is_some();
         let (head, body) = request.into_parts();
         let mut request = http::Request::from_parts(head, Body::request(body)?);
@@ -170,7 +167,7 @@ impl<R: Runtime> Channel<R> {
     }
 }
 
-impl<R: Runtime> Shared<R> {
+impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -191,7 +188,7 @@ impl<R: Runtime> Shared<R> {
             let mut state = self.state();
             match &mut state.link {
                 Link::Open(sender) if !sender.is_closed() => return Ok(sender.clone()),
-                Link::Resting { until, reason } if R::now() < *until => {
+                Link::BackingOff { until, reason } if runtime::now() < *until => {
                     return Err(NotSent(reason.clone()));
                 }
                 Link::Dialing(waiting) => {
@@ -199,12 +196,12 @@ impl<R: Runtime> Shared<R> {
                     waiting.push(answer);
                     waits
                 }
-                Link::Idle | Link::Open(_) | Link::Resting { .. } => {
+                Link::Idle | Link::Open(_) | Link::BackingOff { .. } => {
                     let (answer, waits) = oneshot::channel();
                     state.link = Link::Dialing(vec![answer]);
                     // The dial runs in a task of its own, because other calls wait for it when this
                     // one is cancelled.
-                    drop(R::spawn(Arc::clone(self).dial()));
+                    drop(runtime::spawn(Arc::clone(self).dial()));
                     waits
                 }
             }
@@ -223,10 +220,10 @@ impl<R: Runtime> Shared<R> {
                 (Link::Open(sender.clone()), Ok(sender))
             }
             Err(reason) => {
-                let until = R::now() + self.rest(state.failures);
+                let until = runtime::now() + self.rest(state.failures);
                 state.failures = state.failures.saturating_add(1);
                 (
-                    Link::Resting {
+                    Link::BackingOff {
                         until,
                         reason: reason.clone(),
                     },
@@ -246,27 +243,27 @@ impl<R: Runtime> Shared<R> {
 
     /// The backoff after a failed dial. Jitter keeps many clients from coming back in step.
     fn rest(&self, failures: u32) -> Duration {
-        let ceiling = self.options.rest_max;
+        let ceiling = self.options.backoff_max;
         let rest = self
             .options
-            .rest_min
+            .backoff_min
             .saturating_mul(1 << failures.min(16))
             .min(ceiling);
-        let per_mille = u32::try_from(R::random() % 501).expect("a number below 501");
+        let per_mille = u32::try_from(runtime::random() % 501).expect("a number below 501");
         rest / 1000 * (500 + per_mille)
     }
 }
 
 /// Opens a connection and starts the task that drives it.
-async fn connect<R: Runtime, D: Dial>(
+async fn connect<D: Dial>(
     dial: Arc<D>,
     options: ChannelOptions,
     windows: Windows,
 ) -> Result<Sender, String> {
-    let connected = timeout::<R, _>(options.connect_timeout, async {
+    let connected = runtime::timeout(options.connect_timeout, async {
         let stream = dial.dial().await.map_err(|error| error.to_string())?;
-        let handshake = Builder::new(TaskExecutor::<R>::new())
-            .timer(RuntimeTimer::<R>::new())
+        let handshake = Builder::new(TaskExecutor)
+            .timer(RuntimeTimer)
             .initial_stream_window_size(windows.stream)
             .initial_connection_window_size(windows.connection)
             .keep_alive_interval(options.keepalive_interval)
@@ -279,7 +276,7 @@ async fn connect<R: Runtime, D: Dial>(
     let (sender, connection) = connected
         .await
         .map_err(|_elapsed| "no connection in time".to_owned())??;
-    drop(R::spawn(async move {
+    drop(runtime::spawn(async move {
         if let Err(error) = connection.await {
             tracing::debug!(%error, "connection to a peer ended");
         }
@@ -287,20 +284,20 @@ async fn connect<R: Runtime, D: Dial>(
     Ok(sender)
 }
 
-impl<R: Runtime> Clone for Channel<R> {
+impl Clone for Channel {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<R: Runtime> fmt::Debug for Channel<R> {
+impl fmt::Debug for Channel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Channel").finish_non_exhaustive()
     }
 }
 
-impl<R: Runtime> tower_service::Service<http::Request<tonic::body::Body>> for Channel<R> {
-    type Response = http::Response<ChannelBody<R>>;
+impl tower_service::Service<http::Request<tonic::body::Body>> for Channel {
+    type Response = http::Response<ChannelBody>;
     type Error = Status;
     type Future = BoxFuture<'static, Result<Self::Response, Status>>;
 
@@ -314,13 +311,13 @@ impl<R: Runtime> tower_service::Service<http::Request<tonic::body::Body>> for Ch
 }
 
 /// The body of an answer.
-pub struct ChannelBody<R: Runtime> {
+pub struct ChannelBody {
     body: Incoming,
     /// The deadline. None for a long-lived stream.
-    sleep: Option<Pin<Box<R::Sleep>>>,
+    sleep: Option<runtime::Sleep>,
 }
 
-impl<R: Runtime> http_body::Body for ChannelBody<R> {
+impl http_body::Body for ChannelBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -354,7 +351,7 @@ impl<R: Runtime> http_body::Body for ChannelBody<R> {
     }
 }
 
-impl<R: Runtime> fmt::Debug for ChannelBody<R> {
+impl fmt::Debug for ChannelBody {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_tuple("ChannelBody")

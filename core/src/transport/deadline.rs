@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use pin_project_lite::pin_project;
 
-use crate::runtime::{Elapsed, Runtime};
+use crate::runtime::{self, Elapsed, Sleep};
 
 /// The header's name.
 pub const HEADER: &str = "grpc-timeout";
@@ -39,20 +39,16 @@ fn parse(value: &str) -> Option<Duration> {
 
 pin_project! {
     /// A future with a time limit. It reads the clock only if the inner future has to wait.
-    pub(super) struct Within<F, R: Runtime> {
+    pub(super) struct Within<F> {
         #[pin]
         future: F,
         limit: Option<Duration>,
-        #[pin]
-        sleep: Option<R::Sleep>,
+        sleep: Option<Sleep>,
     }
 }
 
 /// Runs `future` for at most `limit`, counted from the first time that it has to wait.
-pub(super) const fn within<R: Runtime, F: Future>(
-    limit: Option<Duration>,
-    future: F,
-) -> Within<F, R> {
+pub(super) const fn within<F: Future>(limit: Option<Duration>, future: F) -> Within<F> {
     Within {
         future,
         limit,
@@ -60,19 +56,19 @@ pub(super) const fn within<R: Runtime, F: Future>(
     }
 }
 
-impl<F: Future, R: Runtime> Future for Within<F, R> {
+impl<F: Future> Future for Within<F> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut this = self.project();
+        let this = self.project();
         if let Poll::Ready(output) = this.future.poll(context) {
             return Poll::Ready(Ok(output));
         }
         if let Some(limit) = this.limit.take() {
-            this.sleep.set(Some(R::sleep(limit)));
+            *this.sleep = Some(runtime::sleep(limit));
         }
-        match this.sleep.as_pin_mut() {
-            Some(sleep) => sleep.poll(context).map(|()| Err(Elapsed)),
+        match this.sleep {
+            Some(sleep) => sleep.as_mut().poll(context).map(|()| Err(Elapsed)),
             None => Poll::Pending,
         }
     }

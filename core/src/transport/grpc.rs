@@ -22,7 +22,6 @@ use super::deadline::within;
 use super::request_budget::{HEAD, RequestMemory, UNCOUNTED_BYTES};
 use super::{Body, Holding, Limits, Outgoing, Part, Request, RequestBody};
 use crate::etcd_error::EtcdError;
-use crate::runtime::Runtime;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -32,24 +31,23 @@ const OK: HeaderValue = HeaderValue::from_static("0");
 pub type Inspect = fn(&[u8]) -> Result<(), Status>;
 
 /// Serves a call with one request message and one response.
-pub async fn unary<R, Q, A, F>(
+pub async fn unary<Q, A, F>(
     request: Request,
     limits: &Limits,
     holding: &Arc<Holding>,
     call: impl FnOnce(Q) -> F + Send,
 ) -> http::Response<Body>
 where
-    R: Runtime,
     Q: Message + Default,
     A: Message,
     F: Future<Output = Result<A, Status>> + Send,
 {
-    inspected::<R, _, _, _>(request, limits, holding, |_| Ok(()), call).await
+    inspected(request, limits, holding, |_| Ok(()), call).await
 }
 
 /// Like [`unary`], for a message that may take far more memory than bytes on the wire. `inspect`
 /// refuses such a message before it is decoded.
-pub async fn inspected<R, Q, A, F>(
+pub async fn inspected<Q, A, F>(
     request: Request,
     limits: &Limits,
     holding: &Arc<Holding>,
@@ -57,17 +55,16 @@ pub async fn inspected<R, Q, A, F>(
     call: impl FnOnce(Q) -> F + Send,
 ) -> http::Response<Body>
 where
-    R: Runtime,
     Q: Message + Default,
     A: Message,
     F: Future<Output = Result<A, Status>> + Send,
 {
     let answered = async {
-        let (message, room) = message::<R, Q>(request, limits, holding, inspect).await?;
+        let (message, room) = message::<Q>(request, limits, holding, inspect).await?;
         let answer = call(message).await?;
         // The message must not outlive its permit.
         drop(room);
-        limits.answers().encode::<R>(&answer, holding).await
+        limits.answers().encode(&answer, holding).await
     };
     match answered.await {
         Ok(message) => respond(message),
@@ -84,64 +81,62 @@ pub enum Reply<A> {
 }
 
 /// Like [`unary`], for a response that may be too long to be in memory.
-pub async fn long_unary<R, Q, A, F>(
+pub async fn long_unary<Q, A, F>(
     request: Request,
     limits: &Limits,
     holding: &Arc<Holding>,
     call: impl FnOnce(Q) -> F + Send,
 ) -> http::Response<Body>
 where
-    R: Runtime,
     Q: Message + Default,
     A: Message + 'static,
     F: Future<Output = Result<Reply<A>, Status>> + Send,
 {
     let answered = async {
-        let (message, room) = message::<R, Q>(request, limits, holding, |_| Ok(())).await?;
+        let (message, room) = message::<Q>(request, limits, holding, |_| Ok(())).await?;
         let reply = call(message).await?;
         drop(room);
         Ok(match reply {
-            Reply::Whole(answer) => respond(limits.answers().encode::<R>(&answer, holding).await?),
-            Reply::InParts(parts) => respond_stream::<R, _>(parts, limits, holding),
+            Reply::Whole(answer) => respond(limits.answers().encode(&answer, holding).await?),
+            Reply::InParts(parts) => respond_stream(parts, limits, holding),
         })
     };
     answered.await.unwrap_or_else(Status::into_http)
 }
 
 /// Serves a call with one request message and a stream of responses.
-pub async fn server_streaming<R, Q, A, S, F>(
+pub async fn server_streaming<Q, A, S, F>(
     request: Request,
     limits: &Limits,
     holding: &Arc<Holding>,
     call: impl FnOnce(Q) -> F + Send,
 ) -> http::Response<Body>
 where
-    R: Runtime,
     Q: Message + Default,
     A: Message + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<S, Status>> + Send,
 {
-    let answers = match message::<R, Q>(request, limits, holding, |_| Ok(())).await {
+    let answers = match message::<Q>(request, limits, holding, |_| Ok(())).await {
         Ok((message, _room)) => call(message).await,
         Err(status) => Err(status),
     };
     match answers {
-        Ok(answers) => respond_stream::<R, _>(answers, limits, holding),
+        Ok(answers) => respond_stream(answers, limits, holding),
         Err(status) => status.into_http(),
     }
 }
 
 /// Receives and decodes the message of a call within the time limit.
-async fn message<'a, R: Runtime, Q: Message + Default>(
+async fn message<'a, Q: Message + Default>(
     request: Request,
     limits: &'a Limits,
     holding: &'a Holding,
     inspect: Inspect,
 ) -> Result<(Q, RequestMemory<'a>), Status> {
     let mut room = limits.room(holding);
-    let receiving = receive::<R>(request.into_body(), limits, &mut room);
-    let message = within::<R, _>(Some(limits.bounds().receive), receiving)
+    let receiving = receive(request.into_body(), limits, &mut room);
+    let message = within(Some(limits.bounds().receive), receiving)
         .await
         .map_err(|_elapsed| {
             Status::deadline_exceeded("the request message did not arrive in time")
@@ -152,7 +147,7 @@ async fn message<'a, R: Runtime, Q: Message + Default>(
 }
 
 /// Receives the bytes of the message of a call.
-async fn receive<R: Runtime>(
+async fn receive(
     mut body: RequestBody,
     limits: &Limits,
     room: &mut RequestMemory<'_>,
@@ -169,15 +164,15 @@ async fn receive<R: Runtime>(
         buffer.extend_from_slice(&next(&mut body).await?.ok_or_else(cut_off)?);
     }
     let length = length(&buffer, limits)?;
-    room.claim::<R>(length).await?;
-    room.grow::<R>(buffer.len()).await?;
+    room.claim(length).await?;
+    room.grow(buffer.len()).await?;
     let whole = HEAD + length;
-    fill::<R>(&mut buffer, whole, &mut body, room, false).await?;
+    fill(&mut buffer, whole, &mut body, room, false).await?;
     if room.is_beyond() {
         // Other messages wait half as long, and those on the same connection may block this one for
         // that time.
-        let hurried = fill::<R>(&mut buffer, whole, &mut body, room, true);
-        within::<R, _>(Some(limits.bounds().patience * 2), hurried)
+        let hurried = fill(&mut buffer, whole, &mut body, room, true);
+        within(Some(limits.bounds().timeout * 2), hurried)
             .await
             .map_err(|_elapsed| EtcdError::TooManyRequests)??;
     }
@@ -191,7 +186,7 @@ async fn receive<R: Runtime>(
 /// Receives until there are `whole` bytes, or until the message needs to exceed the budget and
 /// `beyond` is false. The buffer grows as bytes arrive, so a length that was only claimed takes no
 /// memory.
-pub(super) async fn fill<R: Runtime>(
+pub(super) async fn fill(
     buffer: &mut BytesMut,
     whole: usize,
     body: &mut RequestBody,
@@ -202,7 +197,7 @@ pub(super) async fn fill<R: Runtime>(
         let chunk = next(body).await?.ok_or_else(cut_off)?;
         // First kept, then counted: a caller may drop this future while it waits for room.
         buffer.extend_from_slice(&chunk);
-        room.grow::<R>(buffer.len()).await?;
+        room.grow(buffer.len()).await?;
     }
     Ok(())
 }
@@ -269,7 +264,7 @@ fn respond(message: Bytes) -> http::Response<Body> {
 }
 
 /// Encodes each response when the client has taken the one before.
-pub(super) fn respond_stream<R: Runtime, A: Outgoing + 'static>(
+pub(super) fn respond_stream<A: Outgoing + 'static>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
     limits: &Limits,
     holding: &Arc<Holding>,
@@ -277,7 +272,7 @@ pub(super) fn respond_stream<R: Runtime, A: Outgoing + 'static>(
     let (room, connection) = (Arc::clone(limits.answers()), Arc::clone(holding));
     let encoded = answers.then(move |answer| {
         let (room, connection) = (Arc::clone(&room), Arc::clone(&connection));
-        async move { room.encode::<R>(&answer?, &connection).await }
+        async move { room.encode(&answer?, &connection).await }
     });
     let frames = stream::unfold(Some(Box::pin(encoded)), async |encoded| {
         let mut encoded = encoded?;

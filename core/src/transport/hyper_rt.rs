@@ -1,18 +1,17 @@
-//! hyper's executor and timer, made from a [`Runtime`].
+//! hyper's executor and timer, over the current runtime.
 
-use std::fmt;
 use std::future::Future;
-use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use crate::runtime::Runtime;
+use crate::runtime;
 
 /// Spawns every future as a task, which a client connection needs.
-pub(super) struct TaskExecutor<R>(PhantomData<fn() -> R>);
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskExecutor;
 
 /// Polls a future once on the spot, and spawns a task only if the future has to wait.
 ///
@@ -23,47 +22,23 @@ pub(super) struct TaskExecutor<R>(PhantomData<fn() -> R>);
 /// proposal or for the rest of a body, is polled again by its task, which registers its own waker.
 ///
 /// A panic ends its own request and nothing else, as in a task.
-pub(super) struct InlineExecutor<R>(PhantomData<fn() -> R>);
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InlineExecutor;
 
 /// The runtime's clock, for hyper's keepalive.
-pub(super) struct RuntimeTimer<R>(PhantomData<fn() -> R>);
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RuntimeTimer;
 
-macro_rules! marker {
-    ($name:ident) => {
-        impl<R> $name<R> {
-            pub(super) const fn new() -> Self {
-                Self(PhantomData)
-            }
-        }
-
-        impl<R> Clone for $name<R> {
-            fn clone(&self) -> Self {
-                Self::new()
-            }
-        }
-
-        impl<R> fmt::Debug for $name<R> {
-            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str(stringify!($name))
-            }
-        }
-    };
-}
-marker!(TaskExecutor);
-marker!(InlineExecutor);
-marker!(RuntimeTimer);
-
-impl<R: Runtime, F> hyper::rt::Executor<F> for TaskExecutor<R>
+impl<F> hyper::rt::Executor<F> for TaskExecutor
 where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
+    F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, future: F) {
-        drop(R::spawn(future));
+        runtime::spawn_detached(Box::pin(future));
     }
 }
 
-impl<R: Runtime, F> hyper::rt::Executor<F> for InlineExecutor<R>
+impl<F> hyper::rt::Executor<F> for InlineExecutor
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -74,15 +49,15 @@ where
         let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context));
         match std::panic::catch_unwind(poll) {
             Ok(Poll::Ready(())) => {}
-            Ok(Poll::Pending) => drop(R::spawn(future)),
+            Ok(Poll::Pending) => runtime::spawn_detached(future),
             Err(_panic) => tracing::error!("a request ended in a panic"),
         }
     }
 }
 
-impl<R: Runtime> hyper::rt::Timer for RuntimeTimer<R> {
+impl hyper::rt::Timer for RuntimeTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        Box::pin(TimerSleep(Mutex::new(Box::pin(R::sleep(duration)))))
+        Box::pin(TimerSleep(Mutex::new(runtime::sleep(duration))))
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
@@ -92,7 +67,7 @@ impl<R: Runtime> hyper::rt::Timer for RuntimeTimer<R> {
     /// By default hyper uses the process's clock. In a simulation `sleep` follows another clock,
     /// and keepalive would fire at random.
     fn now(&self) -> Instant {
-        origin() + R::now().since_start()
+        origin() + runtime::now().since_start()
     }
 }
 
@@ -108,9 +83,9 @@ fn origin() -> Instant {
 }
 
 /// A sleep that is `Sync`, as hyper demands. The lock is never taken: all access is through `&mut`.
-struct TimerSleep<S>(Mutex<Pin<Box<S>>>);
+struct TimerSleep(Mutex<runtime::Sleep>);
 
-impl<S: Future<Output = ()> + Send> Future for TimerSleep<S> {
+impl Future for TimerSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -119,4 +94,4 @@ impl<S: Future<Output = ()> + Send> Future for TimerSleep<S> {
     }
 }
 
-impl<S: Future<Output = ()> + Send + 'static> hyper::rt::Sleep for TimerSleep<S> {}
+impl hyper::rt::Sleep for TimerSleep {}

@@ -12,18 +12,17 @@ use super::deadline::within;
 use super::grpc::{cut_off, decode, fill, length, next, respond_stream};
 use super::request_budget::{HEAD, UNCOUNTED_BYTES};
 use super::{Body, Holding, Limits, Outgoing, Request, RequestBody};
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::{self, Instant};
 
 /// Serves a call in which both sides send as many messages as they like. `call` gets the requests
 /// and returns the answers, of which the next is made when the client has taken the one before.
-pub fn bidirectional<R, Q, A, S>(
+pub fn bidirectional<Q, A, S>(
     request: Request,
     limits: &Arc<Limits>,
     holding: &Arc<Holding>,
-    call: impl FnOnce(Messages<R, Q>) -> S,
+    call: impl FnOnce(Messages<Q>) -> S,
 ) -> http::Response<Body>
 where
-    R: Runtime,
     Q: Message + Default,
     A: Outgoing + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
@@ -37,11 +36,11 @@ where
         holding: Arc::clone(holding),
         kind: PhantomData,
     };
-    respond_stream::<R, _>(call(messages), limits, holding)
+    respond_stream(call(messages), limits, holding)
 }
 
 /// The requests of a call, one after the other.
-pub struct Messages<R, Q> {
+pub struct Messages<Q> {
     body: RequestBody,
     /// Bytes that no message was made of yet.
     arrived: BytesMut,
@@ -50,10 +49,10 @@ pub struct Messages<R, Q> {
     has_ended: bool,
     limits: Arc<Limits>,
     holding: Arc<Holding>,
-    kind: PhantomData<fn() -> (R, Q)>,
+    kind: PhantomData<fn() -> Q>,
 }
 
-impl<R: Runtime, Q: Message + Default> Messages<R, Q> {
+impl<Q: Message + Default> Messages<Q> {
     /// Waits for the next message, for as long as it takes to begin. `None` when the client has
     /// sent its last one. The future may be dropped and called again: no byte is lost.
     ///
@@ -68,8 +67,8 @@ impl<R: Runtime, Q: Message + Default> Messages<R, Q> {
             None => {
                 // Kept, because the caller may drop this future at each event and call again.
                 let limit = self.limits.bounds().receive;
-                let due = *self.due.get_or_insert_with(|| R::now() + limit);
-                let received = within::<R, _>(Some(due - R::now()), self.receive()).await;
+                let due = *self.due.get_or_insert_with(|| runtime::now() + limit);
+                let received = within(Some(due - runtime::now()), self.receive()).await;
                 received.map_err(|_elapsed| {
                     Status::deadline_exceeded("a request message did not arrive in time")
                 })??
@@ -115,11 +114,11 @@ impl<R: Runtime, Q: Message + Default> Messages<R, Q> {
         }
         let whole = HEAD + length(arrived, limits)?;
         let mut room = limits.room(holding);
-        room.claim::<R>(whole - HEAD).await?;
-        room.grow::<R>(arrived.len()).await?;
-        fill::<R>(arrived, whole, body, &mut room, false).await?;
+        room.claim(whole - HEAD).await?;
+        room.grow(arrived.len()).await?;
+        fill(arrived, whole, body, &mut room, false).await?;
         if room.is_beyond() {
-            fill::<R>(arrived, whole, body, &mut room, true).await?;
+            fill(arrived, whole, body, &mut room, true).await?;
         }
         Ok(whole)
     }

@@ -60,7 +60,7 @@ mod uds_authority;
 mod write_buffer;
 
 pub use body::Body;
-pub use channel::{AnswerWithin, Channel, ChannelBody, ChannelOptions, LongLived, was_not_sent};
+pub use channel::{Channel, ChannelBody, ChannelOptions, LongLived, ResponseTimeout, was_not_sent};
 pub(crate) use handler::unknown;
 pub use handler::{Connection, FORWARDED_USER, Handler, ProvenUser, Request, Services};
 pub use message_budget::{BudgetedBody, MessageBudget};
@@ -90,4 +90,4 @@ pub const PEER_MESSAGE_BYTES: usize = 8 * 1024 * 1024;
 /// The largest response of a leader to commands. A small command may answer with everything that it
 /// deleted. A response that cannot be received is an unknown outcome for every command of its
 /// batch.
-pub const ANSWER_BYTES: usize = 1 << 30;
+pub const RESPONSE_BYTES: usize = 1 << 30;

@@ -21,7 +21,6 @@ use super::response_budget::Answers;
 use super::revocable::Revoker;
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
-use crate::runtime::Runtime;
 
 /// Before each message stand a flag for compression and a length of four bytes.
 pub(super) const HEAD: usize = 5;
@@ -46,7 +45,7 @@ pub struct Bounds {
     pub answers: usize,
     /// How long a large request waits for memory before it is rejected. A response waits for this
     /// time plus `unread`.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long a client may read nothing while others wait for the memory of its responses.
     pub stalled: Duration,
     /// How long a client may take to read a response while others wait for the memory.
@@ -171,11 +170,7 @@ impl Limits {
     }
 
     /// Takes `bytes` of a budget, or the permit to exceed it.
-    async fn take<'a, R: Runtime>(
-        &'a self,
-        budget: &'a Semaphore,
-        bytes: usize,
-    ) -> Result<Taken<'a>, Status> {
+    async fn take<'a>(&'a self, budget: &'a Semaphore, bytes: usize) -> Result<Taken<'a>, Status> {
         let permits =
             u32::try_from(bytes).expect("a message is shorter than its limit, which is megabytes");
         let taking = async {
@@ -185,7 +180,7 @@ impl Limits {
                 permit = self.beyond.acquire() => permit.map(Taken::Beyond),
             }
         };
-        let taken = within::<R, _>(Some(self.bounds.patience), taking)
+        let taken = within(Some(self.bounds.timeout), taking)
             .await
             .map_err(|_elapsed| EtcdError::TooManyRequests)?;
         Ok(taken.expect("the semaphores are never closed"))
@@ -220,14 +215,14 @@ impl RequestMemory<'_> {
     ///
     /// # Errors
     /// When other messages of its connection use the budget for too long.
-    pub(super) async fn claim<R: Runtime>(&mut self, length: usize) -> Result<(), Status> {
+    pub(super) async fn claim(&mut self, length: usize) -> Result<(), Status> {
         if length <= UNCOUNTED_BYTES {
             return Ok(());
         }
         let limits = self.limits;
         let share = || Semaphore::new(limits.bounds.connection);
         let share = self.holding.share.get_or_init(share);
-        match limits.take::<R>(share, length).await? {
+        match limits.take(share, length).await? {
             Taken::Bytes(permit) => self.share = Some(permit),
             Taken::Beyond(permit) => self.beyond = Some(permit),
         }
@@ -238,16 +233,13 @@ impl RequestMemory<'_> {
     ///
     /// # Errors
     /// When there is none for too long.
-    pub(super) async fn grow<R: Runtime>(&mut self, arrived: usize) -> Result<(), Status> {
+    pub(super) async fn grow(&mut self, arrived: usize) -> Result<(), Status> {
         if arrived <= UNCOUNTED_BYTES || arrived <= self.arrived || self.is_beyond() {
             return Ok(());
         }
         let limits = self.limits;
         let step = arrived - self.arrived;
-        match (
-            limits.take::<R>(&limits.requests, step).await?,
-            &mut self.budget,
-        ) {
+        match (limits.take(&limits.requests, step).await?, &mut self.budget) {
             (Taken::Beyond(permit), _) => self.beyond = Some(permit),
             (Taken::Bytes(permit), Some(all)) => all.merge(permit),
             (Taken::Bytes(permit), none) => *none = Some(permit),

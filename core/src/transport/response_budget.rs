@@ -18,7 +18,7 @@ use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
 use super::response_ledger::{Ledger, STALLED_SWEEPS, Ticket, Turn};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::{self, Instant};
 
 /// The error in place of a response that gets no memory. After this one etcd's clients repeat a
 /// read, resume a watch, and know that a write may have been applied. "Too many requests" would end
@@ -33,7 +33,7 @@ pub(super) struct Answers {
     interval: Duration,
     last_sweep: Mutex<Option<Instant>>,
     /// A response waits for this many intervals. That is longer than any reader may take.
-    patience: u32,
+    timeout: u32,
     sent: Counter,
 }
 
@@ -45,7 +45,7 @@ impl Answers {
             ledger: Mutex::new(Ledger::new(bounds.answers, intervals(bounds.unread))),
             interval,
             last_sweep: Mutex::default(),
-            patience: intervals(bounds.unread + bounds.patience),
+            timeout: intervals(bounds.unread + bounds.timeout),
             sent: Counter::default(),
         }
     }
@@ -60,7 +60,7 @@ impl Answers {
     /// # Errors
     /// When it is too large for a message, too many responses wait for memory, or there is none for
     /// too long.
-    pub(super) async fn encode<R: Runtime>(
+    pub(super) async fn encode(
         self: &Arc<Self>,
         answer: &impl Outgoing,
         connection: &Arc<Holding>,
@@ -74,7 +74,7 @@ impl Answers {
         let room = if length <= HEAD + UNCOUNTED_BYTES {
             None
         } else {
-            Some(self.room::<R>(length, connection).await?)
+            Some(self.room(length, connection).await?)
         };
         self.sent.add(length as u64);
         let mut buffer = BytesMut::with_capacity(length);
@@ -86,7 +86,7 @@ impl Answers {
     }
 
     /// Takes `length` bytes of the budget, or all of it for a larger response.
-    async fn room<R: Runtime>(
+    async fn room(
         self: &Arc<Self>,
         length: usize,
         connection: &Arc<Holding>,
@@ -96,17 +96,17 @@ impl Answers {
         let answers = Arc::clone(self);
         let memory = ResponseMemory { ticket, answers };
         if let Some(turn) = turn {
-            self.wait::<R>(turn).await?;
+            self.wait(turn).await?;
         }
         Ok(memory)
     }
 
     /// Waits for memory. The waiting responses drive the sweeps, so an idle node makes none.
-    async fn wait<R: Runtime>(&self, mut turn: Turn) -> Result<(), EtcdError> {
-        for _ in 0..self.patience {
-            match within::<R, _>(Some(self.interval), &mut turn).await {
+    async fn wait(&self, mut turn: Turn) -> Result<(), EtcdError> {
+        for _ in 0..self.timeout {
+            match within(Some(self.interval), &mut turn).await {
                 Ok(turn) => return turn.map_err(|_dropped| NO_MEMORY),
-                Err(_elapsed) => self.sweep_if_due(R::now()),
+                Err(_elapsed) => self.sweep_if_due(runtime::now()),
             }
         }
         Err(NO_MEMORY)

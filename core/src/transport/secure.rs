@@ -5,10 +5,9 @@
 
 use std::future::Future;
 use std::io;
-use std::marker::PhantomData;
 
 use crate::ids::NodeId;
-use crate::runtime::{Runtime, Stream};
+use crate::runtime::{self, Stream};
 
 /// Turns an accepted stream into the one that HTTP uses.
 pub trait Secure<S: Stream>: Send + Sync + 'static {
@@ -73,25 +72,23 @@ pub trait Dial: Send + Sync + 'static {
 
 /// Dials one address without protection.
 #[derive(Clone, Debug)]
-pub struct PlainDial<R> {
+pub struct PlainDial {
     address: String,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<R> PlainDial<R> {
+impl PlainDial {
     /// Dials `address`, `host:port`.
     pub fn new(address: impl Into<String>) -> Self {
         Self {
             address: address.into(),
-            runtime: PhantomData,
         }
     }
 }
 
-impl<R: Runtime> Dial for PlainDial<R> {
-    type Stream = R::Stream;
+impl Dial for PlainDial {
+    type Stream = Box<dyn Stream>;
 
-    async fn dial(&self) -> io::Result<R::Stream> {
-        R::connect(&self.address).await
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+        runtime::connect(&self.address).await
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::connection_registry::ConnectionRegistry;
 use super::session::Arrival;
 use super::{Handler, Secure, session};
-use crate::runtime::{Instant, Listener as _, Runtime};
+use crate::runtime::{self, Instant, Listener, Stream};
 
 /// Whether a listener also speaks HTTP/1.1, which health probes do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,15 +141,14 @@ impl LastLogged {
 
 /// Serves connections from `listener` until `stop` completes. Returns when the last of them has
 /// ended.
-pub async fn serve<R, S, H>(
-    listener: R::Listener,
+pub async fn serve<S, H>(
+    listener: Box<dyn Listener>,
     secure: S,
     handler: Arc<H>,
     options: ServerOptions,
     stop: impl Future<Output = ()> + Send,
 ) where
-    R: Runtime,
-    S: Secure<R::Stream>,
+    S: Secure<Box<dyn Stream>>,
     H: Handler<S::Peer>,
 {
     let server = Arc::new(Server {
@@ -164,7 +163,7 @@ pub async fn serve<R, S, H>(
     tokio::select! {
         biased;
         () = stop => {}
-        () = accept::<R, S, H>(&server, &listener, &slots) => {}
+        () = accept::<S, H>(&server, &listener, &slots) => {}
     }
     // The operating system now refuses new connections, so that clients go elsewhere at once.
     drop(listener);
@@ -174,10 +173,12 @@ pub async fn serve<R, S, H>(
 }
 
 /// Accepts connections for ever.
-async fn accept<R, S, H>(server: &Arc<Server<S, H>>, listener: &R::Listener, slots: &Arc<Semaphore>)
-where
-    R: Runtime,
-    S: Secure<R::Stream>,
+async fn accept<S, H>(
+    server: &Arc<Server<S, H>>,
+    listener: &Box<dyn Listener>,
+    slots: &Arc<Semaphore>,
+) where
+    S: Secure<Box<dyn Stream>>,
     H: Handler<S::Peer>,
 {
     let mut number = 0;
@@ -186,17 +187,17 @@ where
         let (stream, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                if failure.is_due(R::now()) {
+                if failure.is_due(runtime::now()) {
                     let listener = server.options.name;
                     tracing::warn!(listener, %error, "cannot accept a connection");
                 }
-                R::sleep(ACCEPT_PAUSE).await;
+                runtime::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         // Taken after accepting, so that a handshake is cut only for a connection that needs its
         // slot.
-        if !server.finds_slot(slots) && shortage.is_due(R::now()) {
+        if !server.finds_slot(slots) && shortage.is_due(runtime::now()) {
             // Clients only see that they get no answer.
             tracing::warn!(
                 listener = server.options.name,
@@ -214,8 +215,8 @@ where
             stop: server.registry.enter(number),
         };
         let server = Arc::clone(server);
-        drop(R::spawn(async move {
-            session::run::<R, S, H>(&server, arrival).await;
+        drop(runtime::spawn(async move {
+            session::run::<S, H>(&server, arrival).await;
             server.registry.leave(number);
             drop(slot);
         }));

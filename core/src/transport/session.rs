@@ -30,7 +30,7 @@ use super::{
     deadline,
 };
 use crate::etcd_error::EtcdError;
-use crate::runtime::{Runtime, Stream, timeout};
+use crate::runtime::{self, Stream};
 
 /// The smallest buffer that hyper allows for HTTP/1.1 headers.
 const HTTP1_BUFFER_MIN: usize = 8192;
@@ -47,10 +47,9 @@ pub(super) struct Arrival<S> {
 }
 
 /// Serves one connection until it ends.
-pub(super) async fn run<R, S, H>(server: &Server<S, H>, arrival: Arrival<R::Stream>)
+pub(super) async fn run<S, H>(server: &Server<S, H>, arrival: Arrival<Box<dyn Stream>>)
 where
-    R: Runtime,
-    S: Secure<R::Stream>,
+    S: Secure<Box<dyn Stream>>,
     H: Handler<S::Peer>,
 {
     let Server {
@@ -70,13 +69,13 @@ where
     } = arrival;
     let accepted = tokio::select! {
         biased;
-        accepted = timeout::<R, _>(options.handshake_timeout, accept::<R, S>(secure, stream)) => accepted,
+        accepted = runtime::timeout(options.handshake_timeout, accept::<S>(secure, stream)) => accepted,
         _ = &mut stop => return,
     };
     let (protocol, stream, peer) = match accepted {
         Ok(Ok(accepted)) => accepted,
         Ok(Err(error)) => {
-            if let Some(unlogged) = registry.refused(&remote, &error.to_string(), R::now()) {
+            if let Some(unlogged) = registry.refused(&remote, &error.to_string(), runtime::now()) {
                 tracing::info!(listener = name, remote, %error, unlogged, "handshake rejected");
             }
             return;
@@ -108,8 +107,8 @@ where
     };
     let served = async {
         match (protocol, options.http1) {
-            (Protocol::Http2, _) => session.http2::<R, _>(stream, stop).await,
-            (Protocol::Http1, Http1::Served) => session.http1::<R, _>(stream, stop).await,
+            (Protocol::Http2, _) => session.http2(stream, stop).await,
+            (Protocol::Http1, Http1::Served) => session.http1(stream, stop).await,
             (Protocol::Http1, Http1::Refused) => {
                 tracing::debug!(listener = name, connection.remote, "not HTTP/2");
                 None
@@ -131,13 +130,12 @@ where
     }
 }
 
-async fn accept<R, S>(
+async fn accept<S>(
     secure: &S,
-    stream: R::Stream,
+    stream: Box<dyn Stream>,
 ) -> io::Result<(Protocol, Replayed<S::Stream>, S::Peer)>
 where
-    R: Runtime,
-    S: Secure<R::Stream>,
+    S: Secure<Box<dyn Stream>>,
 {
     let (stream, peer) = secure.accept(stream).await?;
     let (protocol, stream) = protocol_sniff::detect(stream).await?;
@@ -161,14 +159,14 @@ where
     P: Send + Sync + 'static,
     H: Handler<P>,
 {
-    async fn http2<R: Runtime, IO: Stream>(
+    async fn http2<IO: Stream>(
         &self,
         stream: IO,
         stop: oneshot::Receiver<()>,
     ) -> Option<hyper::Result<()>> {
-        let mut builder = hyper::server::conn::http2::Builder::new(InlineExecutor::<R>::new());
+        let mut builder = hyper::server::conn::http2::Builder::new(InlineExecutor);
         builder
-            .timer(RuntimeTimer::<R>::new())
+            .timer(RuntimeTimer)
             .auto_date_header(false)
             .max_concurrent_streams(self.streams)
             .initial_connection_window_size(self.options.windows.connection)
@@ -176,13 +174,13 @@ where
             .max_header_list_size(self.options.max_header_bytes)
             .keep_alive_interval(self.options.keepalive_interval)
             .keep_alive_timeout(self.options.keepalive_timeout);
-        let service = service_fn(|request| self.answer::<R>(request));
+        let service = service_fn(|request| self.answer(request));
         let stream = Gathered::new(stream);
         let connection = builder.serve_connection(TokioIo::new(stream.share()), service);
         let connection = pin!(connection);
         let http = pin!(Sending { connection, stream });
         // A closure beside the call would not know the type of the connection.
-        self.drive::<R, _>(
+        self.drive(
             http,
             |mut http| {
                 hyper::server::conn::http2::Connection::graceful_shutdown(http.connection.as_mut());
@@ -192,32 +190,31 @@ where
         .await
     }
 
-    async fn http1<R: Runtime, IO: Stream>(
+    async fn http1<IO: Stream>(
         &self,
         stream: IO,
         stop: oneshot::Receiver<()>,
     ) -> Option<hyper::Result<()>> {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder
-            .timer(RuntimeTimer::<R>::new())
+            .timer(RuntimeTimer)
             .auto_date_header(false)
             .header_read_timeout(self.options.handshake_timeout)
             .max_buf_size((self.options.max_header_bytes as usize).max(HTTP1_BUFFER_MIN));
-        let service = service_fn(|request| self.answer::<R>(request));
+        let service = service_fn(|request| self.answer(request));
         let http = pin!(builder.serve_connection(TokioIo::new(stream), service));
         let goaway =
             |http: Pin<&mut _>| hyper::server::conn::http1::Connection::graceful_shutdown(http);
-        self.drive::<R, _>(http, goaway, stop).await
+        self.drive(http, goaway, stop).await
     }
 
     /// Answers one request within its deadline. An HTTP/2 request counts towards the limit until
     /// its response is sent. HTTP/1.1 has one request at a time, and health probes must not depend
     /// on other requests.
-    fn answer<R: Runtime>(
+    fn answer(
         &self,
         request: http::Request<Incoming>,
-    ) -> impl Future<Output = Result<http::Response<Tracked>, Infallible>> + Send + use<R, P, H>
-    {
+    ) -> impl Future<Output = Result<http::Response<Tracked>, Infallible>> + Send + use<P, H> {
         let request: Request = request.map(RequestBody::from);
         let limit = deadline::from_headers(request.headers());
         let in_use = self.activity.begin();
@@ -233,7 +230,7 @@ where
         };
         let handled = slot.is_ok().then(|| {
             let handler = Arc::clone(&self.handler);
-            deadline::within::<R, _>(limit, handler.handle(Arc::clone(&self.connection), request))
+            deadline::within(limit, handler.handle(Arc::clone(&self.connection), request))
         });
         async move {
             let response = match handled {
@@ -251,7 +248,7 @@ where
     }
 
     /// Polls a connection to its end. Sends GOAWAY when the server stops or the connection is idle.
-    async fn drive<R: Runtime, F: Future>(
+    async fn drive<F: Future>(
         &self,
         mut http: Pin<&mut F>,
         send_goaway: impl FnOnce(Pin<&mut F>),
@@ -262,25 +259,27 @@ where
             ended = http.as_mut() => return Some(ended),
             // An error means that the server is gone.
             _ = stop => {}
-            () = self.idle_timeout::<R>() => {}
-            () = self.end_of_life::<R>() => {}
+            () = self.idle_timeout() => {}
+            () = self.end_of_life() => {}
         }
         send_goaway(http.as_mut());
-        timeout::<R, _>(self.options.drain_timeout, http).await.ok()
+        runtime::timeout(self.options.drain_timeout, http)
+            .await
+            .ok()
     }
 
-    async fn end_of_life<R: Runtime>(&self) {
+    async fn end_of_life(&self) {
         match self.life {
-            Some(life) => R::sleep(life).await,
+            Some(life) => runtime::sleep(life).await,
             None => std::future::pending().await,
         }
     }
 
     /// Completes when no request was in progress for the whole idle timeout.
-    async fn idle_timeout<R: Runtime>(&self) {
+    async fn idle_timeout(&self) {
         let mut before = None;
         loop {
-            R::sleep(self.options.idle_timeout).await;
+            runtime::sleep(self.options.idle_timeout).await;
             let now = self.activity.quiet_after();
             if now.is_some() && now == before {
                 return;

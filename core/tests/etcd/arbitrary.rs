@@ -225,7 +225,7 @@ fn damaged() -> impl Strategy<Value = (&'static str, Vec<u8>)> {
 }
 
 /// Sends one message with these bytes and returns the status of the call.
-async fn send(channel: &Channel<R>, call: &str, message: &[u8]) -> Code {
+async fn send(channel: &Channel, call: &str, message: &[u8]) -> Code {
     let mut framed = vec![0];
     framed.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
     framed.extend(message);

@@ -43,7 +43,7 @@ fn with<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-fn auth(served: &Served) -> AuthClient<Channel<R>> {
+fn auth(served: &Served) -> AuthClient<Channel> {
     AuthClient::new(served.channel())
 }
 
@@ -57,7 +57,7 @@ fn refused<T>(answer: Result<T, Status>, error: EtcdError) {
     );
 }
 
-async fn add_user(auth: &mut AuthClient<Channel<R>>, name: &str, roles: &[&str]) {
+async fn add_user(auth: &mut AuthClient<Channel>, name: &str, roles: &[&str]) {
     let user = AuthUserAddRequest {
         name: name.to_owned(),
         options: Some(UserAddOptions { no_password: true }),
@@ -73,7 +73,7 @@ async fn add_user(auth: &mut AuthClient<Channel<R>>, name: &str, roles: &[&str])
     }
 }
 
-async fn add_role(auth: &mut AuthClient<Channel<R>>, name: &str, kind: Type, key: &str, end: &str) {
+async fn add_role(auth: &mut AuthClient<Channel>, name: &str, kind: Type, key: &str, end: &str) {
     let name = name.to_owned();
     let role = AuthRoleAddRequest { name: name.clone() };
     auth.role_add(role).await.unwrap();

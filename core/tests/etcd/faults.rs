@@ -1,4 +1,4 @@
-//! Errors that clients see when the cluster is in trouble.
+//! Errors that clients see when the cluster is in problem.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,7 @@ use quorate::etcd::{BarrierError, ProposeError};
 use quorate::etcd_error::EtcdError;
 use quorate::proto::peer::VoteRequest;
 use quorate::proto::peer::peer_client::PeerClient;
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
@@ -118,7 +118,7 @@ async fn more_requests_than_are_served_at_a_time_are_refused() {
     served.node.weather().gate = Some(Arc::clone(&gate));
     let ask = || {
         let mut kv = kv(&served);
-        R::spawn(async move { kv.range(get("key")).await })
+        runtime::spawn(async move { kv.range(get("key")).await })
     };
     let waiting = [ask(), ask()];
     while served.node.barriers.load(Ordering::SeqCst) < 2 {

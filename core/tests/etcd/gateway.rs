@@ -1,15 +1,15 @@
 //! The JSON gateway as `curl` uses it.
 
 use quorate::etcd::BarrierError;
-use quorate::runtime::Runtime as _;
+use quorate::runtime::{self, Stream};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::*;
 
 /// Sends a request and returns the connection.
-async fn ask(served: &Served, head: &str, body: &[u8]) -> <R as quorate::runtime::Runtime>::Stream {
-    let mut stream = R::connect(&served.address).await.unwrap();
+async fn ask(served: &Served, head: &str, body: &[u8]) -> Box<dyn Stream> {
+    let mut stream = runtime::connect(&served.address).await.unwrap();
     let length = body.len();
     let head =
         format!("{head}\r\nHost: node\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::*;
 
-fn leases(served: &Served) -> LeaseClient<Channel<R>> {
+fn leases(served: &Served) -> LeaseClient<Channel> {
     LeaseClient::new(served.channel())
 }
 

@@ -17,8 +17,7 @@ use quorate::etcd_file::Export;
 use quorate::ids::{ClusterId, LeaseId, NodeId, Revision, Term};
 use quorate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeResponse};
 use quorate::proto::store::{Caller, Command, LogId};
-use quorate::runtime::tokio::TokioRuntime;
-use quorate::runtime::{Instant, Listener as _, Runtime, TaskHandle as _};
+use quorate::runtime::{self, Instant, Task};
 use quorate::state::{
     self, Auth, Durability, Feed, KeyspaceHash, Lease, LeaseClock, ReadError, Reader, Rejection,
     Renewal, Response, SharedAuth, State, Sweep, TimeLeft, Total,
@@ -29,8 +28,6 @@ use quorate::transport::{Channel, Http1, Plain, ServerOptions, Strangers, Window
 use tokio::sync::{Notify, Semaphore};
 
 use crate::dialling::channel;
-
-pub(crate) type R = TokioRuntime;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const NODE: NodeId = NodeId(0xa1);
@@ -245,7 +242,7 @@ impl Backend for Local {
             last_index: 9,
             applied_index: 8,
             learner: self.weather().learner,
-            troubles: vec![],
+            problems: vec![],
             ..NodeStatus::default()
         })
     }
@@ -300,7 +297,7 @@ impl Backend for Local {
 pub(crate) struct Served {
     pub(crate) node: Arc<Local>,
     pub(crate) address: String,
-    task: <R as Runtime>::Task<()>,
+    task: Task<()>,
 }
 
 impl Served {
@@ -311,9 +308,9 @@ impl Served {
     /// Serves at most so many requests at a time.
     pub(crate) async fn at_most(requests: u32) -> Self {
         let node = Local::new();
-        let listener = R::listen("127.0.0.1:0").await.unwrap();
+        let listener = runtime::listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address();
-        let api = Arc::new(ClientApi::<R, _>::new(Arc::clone(&node)));
+        let api = Arc::new(ClientApi::new(Arc::clone(&node)));
         let options = ServerOptions {
             name: "client",
             max_connections: 1000,
@@ -331,15 +328,15 @@ impl Served {
             drain_timeout: Duration::from_secs(1),
             http1: Http1::Served,
         };
-        let serving = serve::<R, _, _>(listener, Plain, api, options, std::future::pending());
+        let serving = serve(listener, Plain, api, options, std::future::pending());
         Self {
             node,
             address,
-            task: R::spawn(serving),
+            task: runtime::spawn(serving),
         }
     }
 
-    pub(crate) fn channel(&self) -> Channel<R> {
+    pub(crate) fn channel(&self) -> Channel {
         channel(&self.address)
     }
 }

@@ -17,14 +17,14 @@ mod snapshot;
 mod watch;
 
 use bytes::Bytes;
-use local::{R, Served};
+use local::Served;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
 use quorate::transport::Channel;
 
-type Kv = KvClient<Channel<R>>;
+type Kv = KvClient<Channel>;
 
 fn kv(served: &Served) -> Kv {
     KvClient::new(served.channel())

@@ -2,7 +2,7 @@
 
 use quorate::etcd::BarrierError;
 use quorate::proto::etcdserverpb::AlarmType;
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::node::raised;
@@ -10,7 +10,7 @@ use super::*;
 
 /// Requests a page as `curl` does.
 pub(crate) async fn page(served: &Served, path: &str) -> (u16, String) {
-    let mut stream = R::connect(&served.address).await.unwrap();
+    let mut stream = runtime::connect(&served.address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();

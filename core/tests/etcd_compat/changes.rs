@@ -33,7 +33,6 @@ use tonic::{Response, Status};
 
 use super::draw;
 use super::kv::{self, NOW, flag};
-use super::local::R;
 use super::pair::{Node, Pair, Side, headed, told};
 use super::streams::{Stream, Watcher, revision, short};
 
@@ -436,7 +435,7 @@ fn compacted(pair: &Pair) -> i64 {
 
 /// Sends a request to the Lease service of both stores.
 pub(crate) async fn send(pair: &mut Pair, request: Lease) -> Result<(), Failed> {
-    fn client(node: &Node) -> LeaseClient<Channel<R>> {
+    fn client(node: &Node) -> LeaseClient<Channel> {
         LeaseClient::new(node.channel.clone())
     }
     match request {

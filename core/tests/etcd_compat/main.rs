@@ -14,7 +14,7 @@
 //! | `queues` | Lock and Election |
 //! | `users` | Auth: what each user may do while users, roles and rights change |
 //! | `operators` | Maintenance and Cluster |
-//! | `typing` | the commands of the README in the real `etcdctl` |
+//! | `readme` | the commands of the README in the real `etcdctl` |
 //! | `moving` | a keyspace that moves by snapshots between etcd and ours |
 //!
 //! `pair` makes each call to both, and `server` starts processes. Calls follow from fixed seeds.
@@ -51,11 +51,11 @@ mod pair;
 #[path = "../ports/mod.rs"]
 mod ports;
 mod queues;
+mod readme;
 #[path = "../running/mod.rs"]
 mod running;
 mod server;
 mod streams;
-mod typing;
 mod users;
 #[path = "../members/world.rs"]
 #[allow(
@@ -164,10 +164,10 @@ fn main() -> ExitCode {
     }
     let (lacks_ctl, lacks_one) = (etcdctl.is_none(), etcdctl.is_none() || etcd.is_none());
     let (for_the_tour, for_three) = (etcdctl.clone(), etcdctl.zip(etcd));
-    let tour = move || typing::the_tour(&for_the_tour.expect(FORCED));
+    let tour = move || readme::the_tour(&for_the_tour.expect(FORCED));
     let three = move || {
         let (etcdctl, etcd) = for_three.expect(FORCED);
-        typing::the_three_nodes(&etcdctl, &etcd)
+        readme::the_three_nodes(&etcdctl, &etcd)
     };
     trials.push(
         Trial::test("etcdctl_takes_the_tour_of_the_readme", tour).with_ignored_flag(lacks_ctl),

@@ -17,12 +17,11 @@ use quorate::proto::mvccpb::KeyValue;
 use quorate::transport::Channel;
 
 use super::dialling::channel;
-use super::local::R;
 use super::pair::{Headed as _, Node, Side, ready};
 use super::server::Server;
 use super::{draw, kv, runtime};
 
-type Kv = KvClient<Channel<R>>;
+type Kv = KvClient<Channel>;
 
 const SEED: u8 = 7;
 const REQUESTS: usize = 1500;

@@ -10,13 +10,12 @@ use std::time::Duration;
 use libtest_mimic::Failed;
 use quorate::proto::etcdserverpb::auth_client::AuthClient;
 use quorate::proto::etcdserverpb::{AuthStatusRequest, ResponseHeader};
-use quorate::runtime::Runtime as _;
-use quorate::transport::{AnswerWithin, Channel, LongLived};
+use quorate::runtime;
+use quorate::transport::{Channel, LongLived, ResponseTimeout};
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::dialling::channel;
-use super::local::R;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -28,7 +27,7 @@ pub(crate) enum Side {
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) side: Side,
-    pub(crate) channel: Channel<R>,
+    pub(crate) channel: Channel,
     /// Where the node serves its clients.
     pub(crate) address: String,
     pub(crate) token: Option<String>,
@@ -70,7 +69,7 @@ impl<T: Send + 'static> Answers<T> {
     {
         let extensions = request.extensions_mut();
         extensions.insert(LongLived);
-        extensions.insert(AnswerWithin(Duration::from_secs(3600)));
+        extensions.insert(ResponseTimeout(Duration::from_secs(3600)));
         let opening = call(request);
         Self {
             opening: tokio::spawn(async { opening.await.map(Response::into_inner) }),
@@ -161,14 +160,14 @@ pub(crate) fn told<T: Headed>(answer: Result<T, Status>) -> Told<T> {
 }
 
 /// Waits until a node answers, and has applied what any node has acknowledged.
-pub(crate) async fn ready(channel: &Channel<R>) -> Result<(), Failed> {
+pub(crate) async fn ready(channel: &Channel) -> Result<(), Failed> {
     let mut auth = AuthClient::new(channel.clone());
     for _ in 0..600 {
         // Everybody may ask this, and the answer is linearizable.
         if auth.auth_status(AuthStatusRequest {}).await.is_ok() {
             return Ok(());
         }
-        R::sleep(Duration::from_millis(50)).await;
+        runtime::sleep(Duration::from_millis(50)).await;
     }
     Err("a server did not come up".into())
 }

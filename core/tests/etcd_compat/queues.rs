@@ -29,13 +29,12 @@ use quorate::proto::v3electionpb::{
 };
 use quorate::proto::v3lockpb::lock_client::LockClient;
 use quorate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use quorate::runtime::{Runtime as _, timeout};
-use quorate::transport::AnswerWithin;
+use quorate::runtime;
+use quorate::transport::ResponseTimeout;
 use tokio::task::JoinHandle;
 use tonic::{Response, Status};
 
 use super::changes::{self, Lease};
-use super::local::R;
 use super::pair::{Answers, Headed, Node, Pair, Told, headed, service, told};
 use super::{draw, kv};
 
@@ -102,17 +101,17 @@ impl Call {
     }
 
     async fn make(self, node: Node) -> Result<Answer, Status> {
-        let patient = AnswerWithin(Duration::from_secs(3600));
+        let long_timeout = ResponseTimeout(Duration::from_secs(3600));
         match self {
             Self::Lock(request) => {
                 let mut request = node.request(request);
-                request.extensions_mut().insert(patient);
+                request.extensions_mut().insert(long_timeout);
                 let answer = LockClient::new(node.channel).lock(request).await?;
                 Ok(Answer::Lock(answer.into_inner()))
             }
             Self::Campaign(request) => {
                 let mut request = node.request(request);
-                request.extensions_mut().insert(patient);
+                request.extensions_mut().insert(long_timeout);
                 let answer = ElectionClient::new(node.channel).campaign(request).await?;
                 Ok(Answer::Campaign(answer.into_inner()))
             }
@@ -259,7 +258,7 @@ impl Queues {
         let entered = pair.present + writes;
         for (node, answer) in [(&etcd, &expected), (&ours, &answer)] {
             while !answer.is_finished() && revision(node).await? < entered {
-                R::sleep(Duration::from_millis(1)).await;
+                runtime::sleep(Duration::from_millis(1)).await;
             }
         }
         pair.present = revision(&etcd).await?;
@@ -288,7 +287,7 @@ impl Queues {
         for (node, answer) in nodes.iter().zip(waiting.answers) {
             answer.abort();
             while find(node, &waiting.key).await?.is_some() {
-                R::sleep(Duration::from_millis(1)).await;
+                runtime::sleep(Duration::from_millis(1)).await;
             }
         }
         pair.present = revision(&nodes[0]).await?;
@@ -319,8 +318,8 @@ impl Queues {
             let own = find(&etcd, &waiting.key).await?;
             let is_lost = waiting.since > 0 && own.is_none();
             let [expected, answer] = waiting.answers;
-            let expected = told(timeout::<R, _>(BOUND, expected).await??);
-            let answer = told(timeout::<R, _>(BOUND, answer).await??);
+            let expected = told(runtime::timeout(BOUND, expected).await??);
+            let answer = told(runtime::timeout(BOUND, answer).await??);
             if is_lost && matches!(waiting.call, Call::Campaign(_)) {
                 assert!(answer.is_err());
                 continue;
@@ -397,7 +396,7 @@ impl Observer {
     }
 
     async fn hear(&mut self) -> Result<(), Failed> {
-        self.last = timeout::<R, _>(BOUND, self.answers.next()).await??.kv;
+        self.last = runtime::timeout(BOUND, self.answers.next()).await??.kv;
         Ok(())
     }
 }

@@ -17,11 +17,10 @@ use quorate::proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use quorate::proto::mvccpb::{Event, KeyValue, event::EventType};
-use quorate::runtime::timeout;
+use quorate::runtime;
 use tokio::sync::mpsc;
 
 use super::dialling::channel;
-use super::local::R;
 use super::pair::{Answers, Node, Side, headed};
 
 headed! { WatchResponse }
@@ -72,7 +71,7 @@ impl Stream {
 
     /// Reads one response.
     async fn hear(&mut self) -> Result<(), Failed> {
-        let heard = timeout::<R, _>(BOUND, self.answers.next()).await;
+        let heard = runtime::timeout(BOUND, self.answers.next()).await;
         let heard = heard.map_err(|_| format!("{:?} is silent", self.side))?;
         let response = heard?;
         if response.created || response.canceled {
@@ -135,11 +134,11 @@ impl Stream {
         }
         loop {
             self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}))?;
-            let patience = match self.side {
+            let timeout = match self.side {
                 Side::Etcd => Duration::from_millis(100),
                 Side::Ours => BOUND,
             };
-            let answered = timeout::<R, _>(patience, async {
+            let answered = runtime::timeout(timeout, async {
                 while self.progress.is_empty() {
                     self.hear().await?;
                 }

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use quorate::proto::join::HelloRequest;
-use quorate::runtime::tokio::TokioRuntime as World;
-use quorate::runtime::{Runtime, Stream, TaskHandle};
+use quorate::runtime::{self, Stream};
 use quorate::transport::{BudgetedBody, Channel, ChannelOptions, Dial, PEER_MESSAGE_BYTES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::codegen::BoxFuture;
@@ -18,7 +17,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-use super::sockets::{CLUSTER, Members, PATIENCE, stranger};
+use super::sockets::{CLUSTER, Members, TIMEOUT, stranger};
 
 /// A service for members. It answers when a message has arrived, and does not look at it.
 #[derive(Clone)]
@@ -66,7 +65,7 @@ fn unfinished(length: usize) -> http::Request<tonic::body::Body> {
 }
 
 /// The answer to a message that arrives in several frames.
-async fn answer(channel: &Channel<World>) -> Code {
+async fn answer(channel: &Channel) -> Code {
     let mut message = beginning(100_000);
     message.resize(message.len() + 99_999, 7);
     let body = tonic::body::Body::new(Full::new(Bytes::from(message)));
@@ -75,24 +74,24 @@ async fn answer(channel: &Channel<World>) -> Code {
     status.expect("an answer without a message").code()
 }
 
-async fn until_answered(channel: &Channel<World>, code: Code) {
+async fn until_answered(channel: &Channel, code: Code) {
     for _ in 0..500 {
         if answer(channel).await == code {
             return;
         }
-        World::sleep(Duration::from_millis(10)).await;
+        runtime::sleep(Duration::from_millis(10)).await;
     }
     panic!("never {code:?}");
 }
 
-fn channel(members: &Members, node: u64) -> Channel<World> {
+fn channel(members: &Members, node: u64) -> Channel {
     let options = ChannelOptions {
-        connect_timeout: PATIENCE,
-        call_timeout: PATIENCE * 10,
-        keepalive_interval: PATIENCE,
-        keepalive_timeout: PATIENCE,
-        rest_min: Duration::from_millis(10),
-        rest_max: Duration::from_millis(10),
+        connect_timeout: TIMEOUT,
+        call_timeout: TIMEOUT * 10,
+        keepalive_interval: TIMEOUT,
+        keepalive_timeout: TIMEOUT,
+        backoff_min: Duration::from_millis(10),
+        backoff_max: Duration::from_millis(10),
     };
     Channel::new(members.dial_as(node), options)
 }
@@ -104,7 +103,7 @@ async fn unfinished_messages_of_a_member_have_a_budget_over_all_its_connections(
     let greedy = [channel(&members, 0xb), channel(&members, 0xb)];
     let calls = greedy.iter().cycle().take(4).map(|channel| {
         let mut channel = channel.clone();
-        World::spawn(async move { drop(channel.call(unfinished(PEER_MESSAGE_BYTES)).await) })
+        runtime::spawn(async move { drop(channel.call(unfinished(PEER_MESSAGE_BYTES)).await) })
     });
     let calls: Vec<_> = calls.collect();
     until_answered(&greedy[0], Code::ResourceExhausted).await;
@@ -141,7 +140,7 @@ async fn a_member_cannot_take_the_connections_of_the_others() {
     let mut other = connect(&members, 0xc).await;
     let mut oldest = connect(&members, 0xb).await;
     let mut later = [connect(&members, 0xb).await, connect(&members, 0xb).await];
-    tokio::time::timeout(PATIENCE, end(&mut oldest))
+    tokio::time::timeout(TIMEOUT, end(&mut oldest))
         .await
         .unwrap();
     let [one, two] = &mut later;
@@ -179,7 +178,7 @@ async fn strangers_have_little_room_and_take_none_from_members() {
         if hello().await.is_ok() {
             return;
         }
-        World::sleep(Duration::from_millis(10)).await;
+        runtime::sleep(Duration::from_millis(10)).await;
     }
     panic!("no room although the others have gone");
 }

@@ -10,7 +10,7 @@ use quorate::membership::{Address, Signer};
 use quorate::proto::join::RoleWanted;
 use quorate::proto::store;
 
-use super::world::{Trouble, World};
+use super::world::{Problem, World};
 
 pub(crate) fn execute(world: &mut World, words: &[&str]) -> String {
     match words {
@@ -29,20 +29,20 @@ pub(crate) fn execute(world: &mut World, words: &[&str]) -> String {
             String::new()
         }
         ["trouble", name, kind] => {
-            let trouble = match *kind {
-                "crash-after-save" => Trouble::CrashAfterSave,
-                "crash-after-submit" => Trouble::CrashAfterSubmit,
-                "crash-before-store" => Trouble::CrashBeforeStore,
-                "lose-answer" => Trouble::LoseAnswer,
-                "other-exporter" => Trouble::OtherExporter,
-                kind => panic!("no such trouble: {kind}"),
+            let problem = match *kind {
+                "crash-after-save" => Problem::CrashAfterSave,
+                "crash-after-submit" => Problem::CrashAfterSubmit,
+                "crash-before-store" => Problem::CrashBeforeStore,
+                "lose-answer" => Problem::LoseAnswer,
+                "other-exporter" => Problem::OtherExporter,
+                kind => panic!("no such problem: {kind}"),
             };
             world
                 .machines
                 .get_mut(*name)
                 .unwrap()
-                .troubles
-                .push(trouble);
+                .problems
+                .push(problem);
             String::new()
         }
         ["clock-behind", name, minutes] => {

@@ -21,8 +21,7 @@ use quorate::proto::join::{
     Admitted, HelloRequest, RelayedSubmit, RoleWanted, SubmitReply, SubmitRequest,
 };
 use quorate::proto::store;
-use quorate::runtime::tokio::TokioRuntime as World;
-use quorate::runtime::{Instant, Listener, Runtime, TaskHandle, WallTime};
+use quorate::runtime::{self, Instant, Task, WallTime};
 use quorate::state::Rejection;
 use quorate::tls::config::{Credentials, api_client};
 use quorate::tls::handshake::{Exporter, NodeDial, NodeTls, connect_as_stranger, explain};
@@ -39,7 +38,7 @@ use tonic::Status;
 use super::limits::Swallow;
 
 pub(super) const CLUSTER: ClusterId = ClusterId(0xc1);
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A leader with a state that the test chooses.
 struct Leader {
@@ -56,9 +55,9 @@ impl Host for Leader {
             view: Arc::new(view),
             lost: Vec::new(),
             token: stored.filter(|stored| stored.id == token.0[..]),
-            highest: World::wall(),
+            highest: runtime::wall(),
             created: WallTime::default(),
-            now: World::wall(),
+            now: runtime::wall(),
             feature_level: 1,
             leadership: Leadership::Here,
             signer: Signer::Held,
@@ -95,7 +94,7 @@ impl Host for Leader {
         view: &MemberView,
     ) -> Option<Admitted> {
         let authority = &self.founded.authority;
-        let certificate = sign::<World>(authority, &subject, key).ok()?;
+        let certificate = sign(authority, &subject, key).ok()?;
         Some(signed_answer::sign(authority, certificate, view))
     }
 
@@ -104,7 +103,7 @@ impl Host for Leader {
     }
 
     fn clock(&self) -> Instant {
-        World::now()
+        runtime::now()
     }
 }
 
@@ -114,7 +113,7 @@ pub(super) struct Cluster {
     pin: KeyHash,
     leader: Arc<Leader>,
     view: SharedView,
-    server: <World as Runtime>::Task<()>,
+    server: Task<()>,
 }
 
 impl Drop for Cluster {
@@ -129,13 +128,13 @@ pub(super) async fn cluster() -> Cluster {
         name: "a".to_owned(),
         ..Default::default()
     };
-    let founded = found::<World>(CLUSTER, Epoch(1), first).unwrap();
+    let founded = found(CLUSTER, Epoch(1), first).unwrap();
     let token = Token::from_secret([9; 32]);
     let stored = store::Token {
         id: token.id().0.to_vec().into(),
         public_key: token.public_key().0.to_vec().into(),
         uses_left: 1,
-        expires_at_ms: (World::wall() + Duration::from_secs(3_600)).millis(),
+        expires_at_ms: (runtime::wall() + Duration::from_secs(3_600)).millis(),
         ..Default::default()
     };
     let membership = founded.membership.clone();
@@ -145,7 +144,7 @@ pub(super) async fn cluster() -> Cluster {
     view.index = LogIndex(10);
     let credentials = Credentials::new(membership.key, membership.certificate, authority).unwrap();
     let shared = SharedView::new(view.clone());
-    let tls = NodeTls::<World>::new(credentials, shared.clone()).unwrap();
+    let tls = NodeTls::new(credentials, shared.clone()).unwrap();
     let leader = Arc::new(Leader {
         founded,
         state: Mutex::new((view, Some(stored))),
@@ -160,10 +159,10 @@ pub(super) async fn cluster() -> Cluster {
         Arc::new(Services::new()),
         |_| (),
     ));
-    let listener = World::listen("127.0.0.1:0").await.unwrap();
+    let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = Address::parse(&listener.local_address()).unwrap();
-    let server = World::spawn(async move {
-        serve::<World, _, _>(listener, tls, doors, options(), std::future::pending()).await;
+    let server = runtime::spawn(async move {
+        serve(listener, tls, doors, options(), std::future::pending()).await;
     });
     Cluster {
         address,
@@ -219,8 +218,8 @@ fn wish(name: &str) -> Wish {
     }
 }
 
-fn files(directory: &Path) -> IdentityFiles<<World as Runtime>::Disk> {
-    IdentityFiles::new(World::disk(), directory)
+fn files(directory: &Path) -> IdentityFiles {
+    IdentityFiles::new(runtime::disk(), directory)
 }
 
 #[tokio::test]
@@ -229,7 +228,7 @@ async fn a_machine_joins_over_tls_and_is_a_member_ever_after() {
     let directory = tempfile::tempdir().unwrap();
     let files = files(&directory.path().join("data"));
     let text = line(&cluster).encode();
-    let node = join::<World>(JoinLine::parse(&text).unwrap(), wish("b"), &files, PATIENCE)
+    let node = join(JoinLine::parse(&text).unwrap(), wish("b"), &files, TIMEOUT)
         .await
         .unwrap();
 
@@ -256,7 +255,7 @@ async fn a_machine_joins_over_tls_and_is_a_member_ever_after() {
         0
     );
 
-    let again = join::<World>(line(&cluster), wish("b"), &files, PATIENCE)
+    let again = join(line(&cluster), wish("b"), &files, TIMEOUT)
         .await
         .unwrap();
     assert_eq!(again, node);
@@ -268,7 +267,7 @@ async fn a_refused_machine_keeps_nothing() {
     cluster.leader.state.lock().unwrap().1 = None;
     let directory = tempfile::tempdir().unwrap();
     let files = files(directory.path());
-    let failed = join::<World>(line(&cluster), wish("b"), &files, PATIENCE).await;
+    let failed = join(line(&cluster), wish("b"), &files, TIMEOUT).await;
     let Err(JoinError::Failed(JoinFailure::Refused { text, .. })) = failed else {
         panic!("{failed:?}")
     };
@@ -287,7 +286,7 @@ async fn a_new_leader_applies_its_log_before_it_refuses_a_token() {
     *cluster.leader.unapplied.lock().unwrap() = token;
     let directory = tempfile::tempdir().unwrap();
     let files = files(directory.path());
-    let joined = join::<World>(line(&cluster), wish("b"), &files, PATIENCE).await;
+    let joined = join(line(&cluster), wish("b"), &files, TIMEOUT).await;
     joined.unwrap();
 }
 
@@ -300,7 +299,7 @@ async fn a_wrong_pin_ends_before_anything_is_asked() {
         pins: vec![KeyHash([1; 32])],
         ..line(&cluster)
     };
-    let failed = join::<World>(line, wish("b"), &files, Duration::from_millis(300)).await;
+    let failed = join(line, wish("b"), &files, Duration::from_millis(300)).await;
     let Err(JoinError::Failed(JoinFailure::OutOfTime { attempts })) = failed else {
         panic!("{failed:?}")
     };
@@ -357,18 +356,18 @@ impl std::io::Write for Writer {
 }
 
 /// A connection of a machine that is not a member.
-pub(super) async fn stranger(cluster: &Cluster) -> (JoinClient<Channel<World>>, Exporter) {
+pub(super) async fn stranger(cluster: &Cluster) -> (JoinClient<Channel>, Exporter) {
     let address = cluster.address.as_str();
-    let (stream, exporter) = connect_as_stranger::<World>(address, CLUSTER, vec![cluster.pin])
+    let (stream, exporter) = connect_as_stranger(address, CLUSTER, vec![cluster.pin])
         .await
         .unwrap();
     let options = ChannelOptions {
-        connect_timeout: PATIENCE,
-        call_timeout: PATIENCE,
-        keepalive_interval: PATIENCE,
-        keepalive_timeout: PATIENCE,
-        rest_min: PATIENCE,
-        rest_max: PATIENCE,
+        connect_timeout: TIMEOUT,
+        call_timeout: TIMEOUT,
+        keepalive_interval: TIMEOUT,
+        keepalive_timeout: TIMEOUT,
+        backoff_min: TIMEOUT,
+        backoff_max: TIMEOUT,
     };
     let dial = Once(Mutex::new(Some(stream)));
     (JoinClient::new(Channel::new(dial, options)), exporter)
@@ -376,7 +375,7 @@ pub(super) async fn stranger(cluster: &Cluster) -> (JoinClient<Channel<World>>, 
 
 struct Once<S>(Mutex<Option<S>>);
 
-impl<S: quorate::runtime::Stream> Dial for Once<S> {
+impl<S: runtime::Stream> Dial for Once<S> {
     type Stream = S;
 
     async fn dial(&self) -> std::io::Result<S> {
@@ -486,9 +485,9 @@ async fn a_member_says_that_a_clock_is_an_hour_off() {
     let log = Log::listen();
     let hour = Duration::from_secs(3_600);
     for (wall, lines) in [
-        (World::wall(), 0),
-        (World::wall() + hour / 2, 0),
-        (World::wall() - hour * 2, 1),
+        (runtime::wall(), 0),
+        (runtime::wall() + hour / 2, 0),
+        (runtime::wall() - hour * 2, 1),
     ] {
         let (mut client, _) = stranger(&cluster).await;
         let hello = client.hello(HelloRequest {
@@ -536,13 +535,13 @@ impl Members {
     }
 
     /// Dials the cluster's first node as `node`.
-    pub(super) fn dial_as(&self, node: u64) -> NodeDial<World> {
+    pub(super) fn dial_as(&self, node: u64) -> NodeDial {
         let view = SharedView::new(self.view.clone());
         self.tls(node, view, &[]).dial(NodeId(0xa))
     }
 
     /// The TLS configuration of a member whose certificate also names `hosts`.
-    fn tls(&self, node: u64, view: SharedView, hosts: &[String]) -> NodeTls<World> {
+    fn tls(&self, node: u64, view: SharedView, hosts: &[String]) -> NodeTls {
         let authority = &self.cluster.leader.founded.authority;
         let subject = NodeSubject {
             epoch: Epoch(1),
@@ -552,7 +551,7 @@ impl Members {
             client_hosts: hosts.to_vec(),
         };
         let key = key_of(node);
-        let certificate = sign::<World>(authority, &subject, key.public()).unwrap();
+        let certificate = sign(authority, &subject, key.public()).unwrap();
         let authority = authority.certificate().clone();
         NodeTls::new(
             Credentials::new(key, certificate.into(), authority).unwrap(),
@@ -581,11 +580,11 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
         Arc::new(Services::new()),
         |_| (),
     );
-    let listener = World::listen("127.0.0.1:0").await.unwrap();
+    let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
-    let server = World::spawn(async move {
+    let server = runtime::spawn(async move {
         let stop = std::future::pending();
-        serve::<World, _, _>(listener, its_tls, Arc::new(doors), options(), stop).await;
+        serve(listener, its_tls, Arc::new(doors), options(), stop).await;
     });
     for node in [victim, impostor] {
         let row = members.view.members.get_mut(&NodeId(node)).unwrap();
@@ -593,7 +592,7 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
     }
     let tls = members.tls(dialler, SharedView::new(members.view.clone()), &[]);
     tls.dial(NodeId(impostor)).dial().await.unwrap();
-    let error = tls.dial(NodeId(victim)).dial().await.unwrap_err();
+    let error = tls.dial(NodeId(victim)).dial().await.err().unwrap();
     assert_eq!(explain(&error), "it is another node, or of another cluster");
     server.abort();
 }
@@ -616,18 +615,18 @@ async fn removal_ends_a_members_connection_to_the_client_api() {
     let members = Members::of(cluster().await).await;
     let view = SharedView::new(members.view.clone());
     let api = members.tls(0xb, view.clone(), &[]).api();
-    let listener = World::listen("127.0.0.1:0").await.unwrap();
+    let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
-    let server = World::spawn(async move {
+    let server = runtime::spawn(async move {
         let stop = std::future::pending();
-        serve::<World, _, _>(listener, api, Arc::new(Silence), options(), stop).await;
+        serve(listener, api, Arc::new(Silence), options(), stop).await;
     });
     let trusted = members.view.trusted.clone();
     let connect = async || {
         let tls = members.tls(0xc, view.clone(), &[]);
         let chain = vec![tls.certificate(), trusted[0].clone()];
-        let client = api_client::<World>(&trusted, chain, &key_of(0xc)).unwrap();
-        let stream = World::connect(&address).await.unwrap();
+        let client = api_client(&trusted, chain, &key_of(0xc)).unwrap();
+        let stream = runtime::connect(&address).await.unwrap();
         let connector = tokio_rustls::TlsConnector::from(client);
         let mut stream = connector.connect(server_name("localhost"), stream).await?;
         stream
@@ -647,7 +646,7 @@ async fn removal_ends_a_members_connection_to_the_client_api() {
         let mut bytes = [0; 64];
         while stream.read(&mut bytes).await.is_ok_and(|count| count > 0) {}
     };
-    tokio::time::timeout(PATIENCE, ended).await.unwrap();
+    tokio::time::timeout(TIMEOUT, ended).await.unwrap();
     assert!(connect().await.is_err());
     server.abort();
 }

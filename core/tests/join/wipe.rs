@@ -10,19 +10,19 @@ use quorate::join::driver::JoinError;
 use quorate::join::joiner::JoinFailure;
 use quorate::join::{JoinLine, Token};
 use quorate::membership::Address;
-use quorate::node::prebuilt::{self, RealNode};
+use quorate::node::Node;
 use quorate::node::{Invitation, NodeError, Wipe, join};
 use quorate::proto::admin::RemoveNodeRequest;
 use quorate::proto::join::RoleWanted;
 use quorate::storage::data_dir::{Beginning, DirectoryError};
 
-use crate::filming::{Film, World as Filmed, copy};
+use crate::disk_images::{DiskImages, copy};
 use crate::nodes::{config, until};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn founded(directory: PathBuf, name: &str) -> RealNode {
-    let node = prebuilt::start(config(directory, name), Beginning::Usual)
+async fn founded(directory: PathBuf, name: &str) -> Node {
+    let node = Node::start(config(directory, name), Beginning::Usual)
         .await
         .unwrap();
     until("it leads", || node.handle().own_status().is_some()).await;
@@ -31,10 +31,10 @@ async fn founded(directory: PathBuf, name: &str) -> RealNode {
 
 /// A directory of another cluster, whose node does not run.
 async fn of_another_cluster(directory: &Path) {
-    prebuilt::stop(founded(directory.to_owned(), "old").await).await;
+    Node::stop(founded(directory.to_owned(), "old").await).await;
 }
 
-async fn line(node: &RealNode, uses: u32) -> JoinLine {
+async fn line(node: &Node, uses: u32) -> JoinLine {
     let invitation = Invitation {
         ttl: Duration::from_secs(600),
         uses,
@@ -51,7 +51,7 @@ async fn join_wiping(directory: &Path, line: &JoinLine) -> Result<Identity, Node
 async fn join_as_b(directory: &Path, line: &JoinLine, wipe: Wipe) -> Result<Identity, NodeError> {
     let config = config(directory.to_owned(), "b");
     let (line, role) = (line.clone(), RoleWanted::Spare);
-    prebuilt::join(&config, line, role, wipe, PATIENCE).await
+    join(&config, line, role, wipe, TIMEOUT).await
 }
 
 /// Every file below a directory except the lock.
@@ -68,7 +68,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     all
 }
 
-fn members(node: &RealNode) -> usize {
+fn members(node: &Node) -> usize {
     node.handle().newest_view().members.len()
 }
 
@@ -94,8 +94,8 @@ async fn a_line_that_is_of_no_use_costs_no_data() {
     let mut nowhere = good.clone();
     nowhere.addresses = vec![Address::parse("127.0.0.1:1").unwrap()];
     let (config, wipe) = (config(directory.clone(), "b"), Wipe::Everything);
-    let patience = Duration::from_millis(200);
-    let failed = prebuilt::join(&config, nowhere, RoleWanted::Any, wipe, patience).await;
+    let timeout = Duration::from_millis(200);
+    let failed = join(&config, nowhere, RoleWanted::Any, wipe, timeout).await;
     assert!(failed.is_err());
     assert!(before == files(&directory), "silence changed something");
 
@@ -107,7 +107,7 @@ async fn a_line_that_is_of_no_use_costs_no_data() {
         names,
         ["identity.json", "members.view", "node.crt", "node.key"]
     );
-    prebuilt::stop(member).await;
+    Node::stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +137,7 @@ async fn the_same_line_again_goes_on_and_a_removed_node_begins_anew() {
     let second = join_wiping(&directory, &next).await.unwrap();
     assert_ne!(first.node, second.node);
     assert_eq!(members(&member), 2);
-    prebuilt::stop(member).await;
+    Node::stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,7 +156,7 @@ async fn a_join_puts_no_new_key_beside_the_data_of_a_damaged_identity() {
         assert!(before == files(&directory), "a refusal changed something");
     }
     assert_eq!(members(&member), 1);
-    prebuilt::stop(member).await;
+    Node::stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,7 +165,7 @@ async fn a_join_makes_no_spare_of_a_voter_that_has_lost_its_identity_file() {
     let directory = parent.path().join("b");
     let voter = founded(directory.clone(), "b").await;
     let line = line(&voter, 1).await;
-    prebuilt::stop(voter).await;
+    Node::stop(voter).await;
     std::fs::remove_file(directory.join("identity.json")).unwrap();
     let refused = join_as_b(&directory, &line, Wipe::Refuse).await;
     let refused = refused.unwrap_err().to_string();
@@ -186,12 +186,12 @@ async fn a_node_that_left_is_wiped_only_if_the_operator_says_so() {
     let member = founded(parent.path().join("a"), "a").await;
     let line = line(&member, 1).await;
     let config = config(directory.clone(), "b");
-    let refused = prebuilt::join(
+    let refused = join(
         &config,
         line.clone(),
         RoleWanted::Any,
         Wipe::Refuse,
-        PATIENCE,
+        TIMEOUT,
     )
     .await;
     let left = matches!(
@@ -201,30 +201,30 @@ async fn a_node_that_left_is_wiped_only_if_the_operator_says_so() {
     assert!(left, "{refused:?}");
     join_wiping(&directory, &line).await.unwrap();
     assert!(!directory.join("left.identity.json").exists());
-    prebuilt::stop(member).await;
+    Node::stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_that_is_cut_off_anywhere_goes_on_with_the_same_line() {
     let parent = tempfile::tempdir().unwrap();
-    let (directory, shots) = (parent.path().join("b"), parent.path().join("shots"));
+    let (directory, images) = (parent.path().join("b"), parent.path().join("images"));
     of_another_cluster(&directory).await;
     let member = founded(parent.path().join("a"), "a").await;
     let line = line(&member, 1).await;
-    let film = Film::begin(&directory, &shots);
+    let recording = DiskImages::begin(&directory, &images);
     let config = config(directory.clone(), "b");
     let (role, wipe) = (RoleWanted::Spare, Wipe::Everything);
-    let joined = join::<Filmed>(&config, line.clone(), role, wipe, PATIENCE).await;
+    let joined = join(&config, line.clone(), role, wipe, TIMEOUT).await;
     let identity = joined.unwrap();
-    let count = film.end();
-    let last = shots.join(count.to_string());
+    let count = recording.end();
+    let last = images.join(count.to_string());
     copy(&directory, &last);
     let done = files(&last);
     // At the first copy nothing has been written. That would be another node, which the token does
     // not admit.
     assert!(count > 10, "only {count} cuts");
     for cut in 1..=count {
-        let directory = shots.join(cut.to_string());
+        let directory = images.join(cut.to_string());
         let again = join_wiping(&directory, &line).await;
         assert_eq!(again.unwrap(), identity, "cut {cut}");
         let names = |files: BTreeMap<PathBuf, Vec<u8>>| -> Vec<_> {
@@ -236,5 +236,5 @@ async fn a_join_that_is_cut_off_anywhere_goes_on_with_the_same_line() {
         assert_eq!(names(files(&directory)), names(done.clone()), "cut {cut}");
         assert_eq!(members(&member), 2, "cut {cut}");
     }
-    prebuilt::stop(member).await;
+    Node::stop(member).await;
 }

@@ -24,7 +24,7 @@ const START: WallTime = WallTime::from_millis(1_800_000_000_000);
 
 /// A point at which a machine or the network fails, once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum Problem {
     CrashAfterSave,
     CrashAfterSubmit,
     CrashBeforeStore,
@@ -36,9 +36,9 @@ pub(crate) struct Machine {
     pub(crate) disk: Found,
     pub(crate) line: JoinLine,
     pub(crate) wish: Wish,
-    pub(crate) troubles: Vec<Trouble>,
+    pub(crate) problems: Vec<Problem>,
     /// The number of attempts before the operator gives up.
-    pub(crate) patience: u32,
+    pub(crate) timeout: u32,
     pub(crate) draws: Vec<u64>,
     pub(crate) clock_behind: Duration,
     joiner: Option<Joiner>,
@@ -122,8 +122,8 @@ impl World {
             disk,
             line,
             wish,
-            troubles: Vec::new(),
-            patience: 4,
+            problems: Vec::new(),
+            timeout: 4,
             draws: Vec::new(),
             clock_behind: Duration::ZERO,
             joiner: None,
@@ -213,7 +213,7 @@ impl World {
             Effect::Save(attempt) => {
                 machine.disk = Found::Attempt(attempt);
                 say("saves its attempt".to_owned());
-                if !machine.meets(Trouble::CrashAfterSave, &mut say) {
+                if !machine.meets(Problem::CrashAfterSave, &mut say) {
                     machine.inputs.push(Input::Durable);
                 }
             }
@@ -243,16 +243,16 @@ impl World {
                 return Some(*request);
             }
             Effect::Rest(span) => {
-                machine.patience = machine.patience.saturating_sub(1);
+                machine.timeout = machine.timeout.saturating_sub(1);
                 say(format!("rests {:.1} s", span.as_secs_f64()));
-                machine.inputs.push(if machine.patience == 0 {
-                    Input::TimeIsUp { trouble: None }
+                machine.inputs.push(if machine.timeout == 0 {
+                    Input::TimeIsUp { problem: None }
                 } else {
                     Input::Rested
                 });
             }
             Effect::Store(membership) => {
-                if machine.meets(Trouble::CrashBeforeStore, &mut say) {
+                if machine.meets(Problem::CrashBeforeStore, &mut say) {
                     return None;
                 }
                 machine.disk = Found::Member {
@@ -279,7 +279,7 @@ impl World {
     fn judge(&mut self, name: &str, request: &SubmitRequest) -> (Option<Inviter>, inviter::Effect) {
         let machine = &self.machines[name];
         let mut exporter = machine.exporter;
-        if machine.troubles.contains(&Trouble::OtherExporter) {
+        if machine.problems.contains(&Problem::OtherExporter) {
             exporter[0] ^= 1;
         }
         let token = self
@@ -393,10 +393,10 @@ impl World {
         let mut say = |text: String| {
             let _ = writeln!(said, "{name} {text}");
         };
-        if machine.meets(Trouble::CrashAfterSubmit, &mut say) {
+        if machine.meets(Problem::CrashAfterSubmit, &mut say) {
             return;
         }
-        if machine.takes(Trouble::LoseAnswer) {
+        if machine.takes(Problem::LoseAnswer) {
             say("loses the connection".to_owned());
             machine.inputs.push(Input::Broken {
                 reason: "connection reset".to_owned(),
@@ -423,14 +423,14 @@ impl World {
 }
 
 impl Machine {
-    fn takes(&mut self, trouble: Trouble) -> bool {
-        let position = self.troubles.iter().position(|other| *other == trouble);
+    fn takes(&mut self, problem: Problem) -> bool {
+        let position = self.problems.iter().position(|other| *other == problem);
         position
-            .map(|position| self.troubles.remove(position))
+            .map(|position| self.problems.remove(position))
             .is_some()
     }
 
-    fn meets(&mut self, crash: Trouble, say: &mut impl FnMut(String)) -> bool {
+    fn meets(&mut self, crash: Problem, say: &mut impl FnMut(String)) -> bool {
         let crashes = self.takes(crash);
         if crashes {
             say("crashes".to_owned());

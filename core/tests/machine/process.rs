@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
-use quorate::runtime::tokio::TokioRuntime;
 use quorate::transport::{Channel, ChannelOptions, PlainDial};
 use rustix::process::{Pid, Signal, kill_process};
 use tonic::Status;
@@ -16,7 +15,7 @@ use tonic::Status;
 /// Far longer than any step takes on an idle machine.
 const BOUND: Duration = Duration::from_secs(60);
 
-pub(crate) type Kv = KvClient<Channel<TokioRuntime>>;
+pub(crate) type Kv = KvClient<Channel>;
 
 /// A process that ends with the test.
 pub(crate) struct Node(pub(crate) Child);
@@ -59,16 +58,16 @@ pub(crate) fn quorate() -> Command {
 }
 
 /// A client of the node that serves at this port.
-pub(crate) fn channel(port: u16) -> Channel<TokioRuntime> {
+pub(crate) fn channel(port: u16) -> Channel {
     let options = ChannelOptions {
         connect_timeout: Duration::from_secs(5),
         call_timeout: Duration::from_secs(10),
         keepalive_interval: Duration::from_secs(60),
         keepalive_timeout: Duration::from_secs(10),
-        rest_min: Duration::from_millis(1),
-        rest_max: Duration::from_millis(10),
+        backoff_min: Duration::from_millis(1),
+        backoff_max: Duration::from_millis(10),
     };
-    let dial = PlainDial::<TokioRuntime>::new(format!("127.0.0.1:{port}"));
+    let dial = PlainDial::new(format!("127.0.0.1:{port}"));
     Channel::new(dial, options)
 }
 

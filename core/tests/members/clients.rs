@@ -19,8 +19,7 @@ use quorate::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 use quorate::proto::store::Member;
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::{TokioRuntime, TokioStream};
+use quorate::runtime::{self, Stream};
 use quorate::tls::config::{Credentials, api_client, peer_client};
 use quorate::tls::handshake::NodeTls;
 use quorate::tls::name::server_name;
@@ -84,14 +83,14 @@ pub(crate) fn get(world: &World, name: &str, key: &str) -> Option<String> {
     })
 }
 
-pub(crate) fn plain_put(channel: Channel<TokioRuntime>) -> Result<(), String> {
+pub(crate) fn plain_put(channel: Channel) -> Result<(), String> {
     let mut client = KvClient::new(channel);
     let answer = block_on(async { client.put(put_request("key", "value")).await });
     answer.map(drop).map_err(|status| status.to_string())
 }
 
 /// Turns authentication on, with `root` as the only user.
-pub(crate) fn enable_authentication(channel: Channel<TokioRuntime>, password: &str) {
+pub(crate) fn enable_authentication(channel: Channel, password: &str) {
     let mut auth = AuthClient::new(channel);
     let root = || "root".to_owned();
     let user = AuthUserAddRequest {
@@ -111,7 +110,7 @@ pub(crate) fn enable_authentication(channel: Channel<TokioRuntime>, password: &s
 }
 
 /// The token for the password of `root`.
-pub(crate) fn login(channel: Channel<TokioRuntime>, password: &str) -> String {
+pub(crate) fn login(channel: Channel, password: &str) -> String {
     let request = AuthenticateRequest {
         name: "root".to_owned(),
         password: password.to_owned(),
@@ -128,7 +127,7 @@ fn with_token<T>(message: T, token: &str) -> Request<T> {
     request
 }
 
-pub(crate) fn put_with_token(channel: Channel<TokioRuntime>, token: &str) -> Result<(), String> {
+pub(crate) fn put_with_token(channel: Channel, token: &str) -> Result<(), String> {
     let request = with_token(put_request("key", "value"), token);
     let mut client = KvClient::new(channel);
     let answer = block_on(async { client.put(request).await });
@@ -137,10 +136,7 @@ pub(crate) fn put_with_token(channel: Channel<TokioRuntime>, token: &str) -> Res
 
 /// Renews a lease of a minute. Returns its time to live by the renewal, and the time that was
 /// granted by a question for it.
-pub(crate) fn hold_lease_with_token(
-    channel: Channel<TokioRuntime>,
-    token: &str,
-) -> Result<(i64, i64), String> {
+pub(crate) fn hold_lease_with_token(channel: Channel, token: &str) -> Result<(i64, i64), String> {
     let mut client = LeaseClient::new(channel);
     let held = block_on(async {
         let grant = LeaseGrantRequest { id: 0, ttl: 60 };
@@ -163,10 +159,10 @@ struct TlsDial {
 }
 
 impl Dial for TlsDial {
-    type Stream = TlsStream<TokioStream>;
+    type Stream = TlsStream<Box<dyn Stream>>;
 
     async fn dial(&self) -> io::Result<Self::Stream> {
-        let stream = TokioRuntime::connect(&self.address).await?;
+        let stream = runtime::connect(&self.address).await?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
         connector.connect(server_name("localhost"), stream).await
     }
@@ -180,12 +176,12 @@ fn certified(world: &World, node: &str, client: &str) -> TlsDial {
     let key = key_from_pem(&file(format!("{client}.key"))).unwrap();
     TlsDial {
         address: format!("127.0.0.1:{}", world.client_port(node)),
-        config: api_client::<TokioRuntime>(&trusted, chain, &key).unwrap(),
+        config: api_client(&trusted, chain, &key).unwrap(),
     }
 }
 
 /// A channel that shows the certificate of `client`.
-pub(crate) fn certified_channel(world: &World, node: &str, client: &str) -> Channel<TokioRuntime> {
+pub(crate) fn certified_channel(world: &World, node: &str, client: &str) -> Channel {
     Channel::new(certified(world, node, client), options())
 }
 
@@ -194,12 +190,12 @@ pub(crate) fn put_with_certificate(world: &World, node: &str, client: &str) -> R
 }
 
 /// A channel on which the node `from` forwards requests to the node `to`.
-pub(crate) fn forwarding_channel(world: &World, from: &str, to: &str) -> Channel<TokioRuntime> {
-    let files = IdentityFiles::new(TokioRuntime::disk(), &world.path(from));
+pub(crate) fn forwarding_channel(world: &World, from: &str, to: &str) -> Channel {
+    let files = IdentityFiles::new(runtime::disk(), &world.path(from));
     let kept = files.read().unwrap().unwrap();
     let mut members = kept.view.members.iter();
     let (&node, _) = members.find(|(_, member)| member.name == to).unwrap();
-    let tls = NodeTls::<TokioRuntime>::new(kept.credentials, SharedView::new(kept.view));
+    let tls = NodeTls::new(kept.credentials, SharedView::new(kept.view));
     Channel::new(tls.unwrap().dial(node).forwarding(), options())
 }
 
@@ -265,15 +261,15 @@ pub(crate) fn as_foreign_member(address: &str) -> io::Result<Vec<u8>> {
         id: 7,
         ..Member::default()
     };
-    let founded = bootstrap::found::<TokioRuntime>(ClusterId(7), Epoch(1), member);
+    let founded = bootstrap::found(ClusterId(7), Epoch(1), member);
     let founded = founded.unwrap();
     let membership = founded.membership;
     let authority = founded.authority.certificate().clone();
     let credentials = Credentials::new(membership.key, membership.certificate, authority).unwrap();
-    let config = peer_client::<TokioRuntime>(&credentials, SharedView::new(membership.view));
+    let config = peer_client(&credentials, SharedView::new(membership.view));
     let connector = TlsConnector::from(config.unwrap());
     block_on(async {
-        let stream = TokioRuntime::connect(address).await?;
+        let stream = runtime::connect(address).await?;
         let mut stream = connector.connect(server_name("localhost"), stream).await?;
         stream
             .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")

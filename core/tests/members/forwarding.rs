@@ -40,12 +40,11 @@ fn own_methods() -> Vec<String> {
 }
 
 /// Calls a method with an empty message. Returns the status if the response has nothing else.
-fn refusal(
-    channel: &Channel<quorate::runtime::tokio::TokioRuntime>,
-    path: &str,
-) -> impl Future<Output = Option<Status>> + use<> {
+fn refusal(channel: &Channel, path: &str) -> impl Future<Output = Option<Status>> + use<> {
     let request = http::Request::post(path).header("content-type", "application/grpc");
-    let request = request.body(Body::new(Full::new(&[0_u8; 5][..]))).unwrap();
+    let request = request
+        .body(Body::new(Full::new(bytes::Bytes::from_static(&[0; 5]))))
+        .unwrap();
     let response = channel.clone().call(request);
     async { Status::from_header_map(response.await.unwrap().headers()) }
 }

@@ -61,7 +61,7 @@ fn a_hundred_nodes() {
     let began = Instant::now();
     for number in 1..NODES {
         let name = format!("n{number}");
-        let command = world.command(&name, &["join", &line, "--patience", "300s"]);
+        let command = world.command(&name, &["join", &line, "--timeout", "300s"]);
         world.spawn(&name, command);
         // One node after the other, as in an operator's loop.
         std::thread::sleep(Duration::from_millis(200));

@@ -97,7 +97,7 @@ fn a_wrong_pin_ends_the_handshake_and_the_member_says_so() {
     let mut line = parse(&world.line("a", &[]));
     line.pins = vec![KeyHash([1; 32])];
     let before = what_is(&world);
-    let said = join(&mut world, &line.encode(), "b", &["--patience", "1s"]);
+    let said = join(&mut world, &line.encode(), "b", &["--timeout", "1s"]);
     said.refused(UNREACHABLE, "a man in the middle");
     assert!(world.logged("a", &["handshake rejected"]) > 0);
     assert_eq!(before, what_is(&world));
@@ -111,7 +111,7 @@ fn a_man_in_the_middle_with_another_authority_gets_no_request() {
     let mut line = parse(&world.line("a", &[]));
     line.addresses = parse(&middle.line("m", &[])).addresses;
     let before = [what_is(&world), what_is_of(&middle, "m")];
-    let said = join(&mut world, &line.encode(), "b", &["--patience", "1s"]);
+    let said = join(&mut world, &line.encode(), "b", &["--timeout", "1s"]);
     said.refused(UNREACHABLE, "a man in the middle");
     assert!(middle.logged("m", &["handshake rejected"]) > 0);
     assert_eq!(middle.logged("m", &["asked to join"]), 0);
@@ -132,7 +132,7 @@ fn a_voter_that_is_down_hinders_no_join_and_a_lost_quorum_is_said() {
     eventually("there is no leader", || {
         world.ask("a", &["status"]).code == Some(NO_QUORUM)
     });
-    let said = join(&mut world, &line, "e", &["--patience", "12s"]);
+    let said = join(&mut world, &line, "e", &["--timeout", "12s"]);
     assert_eq!(said.code, Some(UNREACHABLE), "{said:?}");
     let why = ["has no leader", "did not decide", "does not lead"];
     assert!(why.iter().any(|why| said.err.contains(why)), "{said:?}");
@@ -156,8 +156,8 @@ fn worthless(line: &str, words: &'static str) -> Worthless {
 fn join(world: &mut World, line: &str, name: &str, flags: &[&str]) -> Said {
     let mut arguments = vec!["join", line];
     arguments.extend(flags);
-    if !flags.contains(&"--patience") {
-        arguments.extend(["--patience", "10s"]);
+    if !flags.contains(&"--timeout") {
+        arguments.extend(["--timeout", "10s"]);
     }
     let mut command = quorate(&arguments);
     let [client, peer] = free_ports();

@@ -10,7 +10,6 @@ use quorate::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate::proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quorate::runtime::tokio::TokioRuntime;
 use quorate::transport::{Channel, LongLived, PlainDial, Windows};
 use tonic::{Code, Request, Status, Streaming};
 
@@ -28,7 +27,7 @@ fn with_spare() -> World {
 
 /// Opens streams that watch `key`, on one connection.
 async fn watch(
-    channel: Channel<TokioRuntime>,
+    channel: Channel,
     key: &'static str,
     streams: usize,
 ) -> Vec<Streaming<WatchResponse>> {
@@ -50,7 +49,7 @@ async fn watch(
     opened
 }
 
-async fn put(channel: Channel<TokioRuntime>, bytes: usize) -> Result<(), Status> {
+async fn put(channel: Channel, bytes: usize) -> Result<(), Status> {
     let request = PutRequest {
         key: "key".into(),
         value: vec![1; bytes].into(),
@@ -79,7 +78,7 @@ async fn never_read(
     let address = format!("127.0.0.1:{}", world.client_port(node));
     let mut opened = Vec::new();
     for _ in 0..connections {
-        let dial = PlainDial::<TokioRuntime>::new(&address);
+        let dial = PlainDial::new(&address);
         let channel = Channel::with_windows(dial, options(), Windows::CLIENT);
         opened.extend(watch(channel, "key", 450 / connections).await);
     }

@@ -7,8 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::runtime;
 use quorate::transport::{Channel, ChannelOptions, PlainDial};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -276,14 +275,14 @@ impl World {
     }
 
     /// A client of the node's etcd API.
-    pub(crate) fn channel(&self, name: &str) -> Channel<TokioRuntime> {
+    pub(crate) fn channel(&self, name: &str) -> Channel {
         channel(&format!("127.0.0.1:{}", self.client_port(name)))
     }
 }
 
 /// A client for the server at `address`.
-pub(crate) fn channel(address: &str) -> Channel<TokioRuntime> {
-    Channel::new(PlainDial::<TokioRuntime>::new(address), options())
+pub(crate) fn channel(address: &str) -> Channel {
+    Channel::new(PlainDial::new(address), options())
 }
 
 /// The status of one node in a cluster's.
@@ -294,14 +293,14 @@ pub(crate) fn node<'s>(status: &'s Value, name: &str) -> &'s Value {
 }
 
 pub(crate) fn options() -> ChannelOptions {
-    let patience = Duration::from_secs(10);
+    let timeout = Duration::from_secs(10);
     ChannelOptions {
-        connect_timeout: patience,
-        call_timeout: patience,
-        keepalive_interval: patience,
-        keepalive_timeout: patience,
-        rest_min: Duration::from_millis(10),
-        rest_max: Duration::from_millis(10),
+        connect_timeout: timeout,
+        call_timeout: timeout,
+        keepalive_interval: timeout,
+        keepalive_timeout: timeout,
+        backoff_min: Duration::from_millis(10),
+        backoff_max: Duration::from_millis(10),
     }
 }
 
@@ -315,5 +314,5 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
 
 /// Waits a moment without using the processor.
 pub(crate) async fn rest() {
-    TokioRuntime::sleep(Duration::from_millis(50)).await;
+    runtime::sleep(Duration::from_millis(50)).await;
 }

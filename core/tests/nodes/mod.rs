@@ -6,8 +6,7 @@ use std::time::Duration;
 use quorate::membership::Policy;
 use quorate::node::config::{ClientAccess, NodeConfig};
 use quorate::raft::config::Timing;
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::runtime;
 
 use crate::ports::free_ports;
 
@@ -42,7 +41,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         if holds() {
             return;
         }
-        TokioRuntime::sleep(Duration::from_millis(10)).await;
+        runtime::sleep(Duration::from_millis(10)).await;
     }
     panic!("not within 30 s: {what}");
 }

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_process_stands_still_until_it_is_resumed() {
+    fn a_paused_process_stalls_until_it_is_resumed() {
         let processes = sleeping(1);
         assert_eq!(processes.inject(&Fault::Pause(Target::One)).unwrap(), [1]);
         assert!(state(&processes, 0).starts_with('T'));

@@ -26,7 +26,7 @@ const NAMES: [&str; 4] = [
 
 /// How long the browser may take to answer. It needs seconds for the largest page; only a browser
 /// that hangs takes as long as this.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The browser of this machine: what `CHROMIUM` names, or the first one in the path.
 pub(crate) fn find() -> Option<PathBuf> {
@@ -47,7 +47,7 @@ pub(crate) struct Browser {
     commands: ChildStdin,
     /// The messages of the browser, which a thread of its own reads.
     answers: Receiver<Vec<u8>>,
-    patience: Duration,
+    timeout: Duration,
     /// The profile; it goes with the browser.
     _profile: tempfile::TempDir,
     session: String,
@@ -58,8 +58,8 @@ pub(crate) struct Browser {
 
 impl Browser {
     /// Starts a browser and opens an empty page. A test fails when the browser takes longer than
-    /// `patience` for an answer.
-    pub(crate) fn start(program: &Path, patience: Duration) -> Self {
+    /// `timeout` for an answer.
+    pub(crate) fn start(program: &Path, timeout: Duration) -> Self {
         let profile = tempfile::tempdir().expect("there is room for a profile");
         let mut command = Command::new("sh");
         command.args(["-c", PIPES]).arg(program).args([
@@ -83,7 +83,7 @@ impl Browser {
         let mut browser = Self {
             commands: process.stdin.take().expect("it is piped"),
             answers: messages(process.stdout.take().expect("it is piped")),
-            patience,
+            timeout,
             process,
             _profile: profile,
             session: String::new(),
@@ -112,7 +112,7 @@ impl Browser {
         }
         let sent = write!(self.commands, "{message}\0").and_then(|()| self.commands.flush());
         sent.expect("the browser runs");
-        let until = Instant::now() + self.patience;
+        let until = Instant::now() + self.timeout;
         loop {
             let mut answer = self.read(until, method);
             if answer["id"] == self.last {
@@ -129,7 +129,7 @@ impl Browser {
         match self.answers.recv_timeout(left) {
             Ok(bytes) => serde_json::from_slice(&bytes).expect("the browser speaks JSON"),
             Err(RecvTimeoutError::Timeout) => {
-                panic!("the browser hangs: no {awaited} within {:?}", self.patience)
+                panic!("the browser hangs: no {awaited} within {:?}", self.timeout)
             }
             Err(RecvTimeoutError::Disconnected) => {
                 panic!("the browser has ended before {awaited}")
@@ -146,7 +146,7 @@ impl Browser {
     }
 
     fn wait_for(&mut self, method: &str) {
-        let until = Instant::now() + self.patience;
+        let until = Instant::now() + self.timeout;
         let mut seen = self.events.iter().any(|event| event["method"] == method);
         while !seen {
             let event = self.read(until, method);

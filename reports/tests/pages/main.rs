@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use base64::Engine;
-use chromium::{Browser, PATIENCE};
+use chromium::{Browser, TIMEOUT};
 use libtest_mimic::{Arguments, Failed, Trial};
 use made::Story;
 use quorate_reports::{RunDocument, page};
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         let found = program.clone();
         let run = move || {
             let program = found.expect("an ignored test was forced to run without a browser");
-            run(&mut Browser::start(&program, PATIENCE))
+            run(&mut Browser::start(&program, TIMEOUT))
         };
         Trial::test(name, run).with_ignored_flag(program.is_none())
     };

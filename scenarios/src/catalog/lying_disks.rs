@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_sim::disk::{DiskFaults, Rate, Trouble};
+use quorate_sim::disk::{DiskFaults, Impairment, Rate};
 use quorate_sim::faults::Kind;
 use quorate_sim::host::HostId;
 
@@ -35,7 +35,7 @@ fn disturb(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<HostId> {
     for host in cluster.nodes().to_vec() {
         let _ = cluster
             .world()
-            .begin_disk_trouble(host, Trouble::Errors(faults));
+            .begin_disk_impairment(host, Impairment::Errors(faults));
     }
     drawn_faults(cluster, time)
 }

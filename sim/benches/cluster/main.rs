@@ -37,14 +37,13 @@ use std::time::Duration;
 
 use quorate::proto::etcdserverpb::PutRequest;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
-use quorate::runtime::Runtime;
+use quorate::runtime;
 use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::cpu::thread_cpu_time;
 use quorate_sim::engine::{Engine, Madsim, Turmoil};
 use quorate_sim::faults::Schedule;
 use quorate_sim::host::HostId;
 use quorate_sim::options::Options;
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::{Outcome, SimulatedTime, World, simulate};
@@ -276,7 +275,7 @@ fn puts_of_clients<E: Engine>(cluster: &mut Cluster<'_, E>, mut plan: Schedule) 
     let (nodes, world) = (cluster.world().hosts(), cluster.world());
     world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
     assert_eq!(world.start(CLIENTS), Outcome::Installed);
-    let putting = put_for::<SimulatedRuntime<E>>(nodes, Duration::from_secs(30));
+    let putting = put_for(nodes, Duration::from_secs(30));
     let answer = world.spawn(CLIENTS, putting);
     loop {
         cluster.run_faults(&mut plan, Duration::from_millis(200), &[]);
@@ -287,15 +286,15 @@ fn puts_of_clients<E: Engine>(cluster: &mut Cluster<'_, E>, mut plan: Schedule) 
 }
 
 /// Writes through clients of all nodes, and answers how many writes were acknowledged.
-async fn put_for<R: Runtime>(nodes: Vec<HostId>, time: Duration) -> u32 {
-    let end = R::now() + time;
-    let channel = |node| client_channel::<R>(node, Duration::from_secs(3));
+async fn put_for(nodes: Vec<HostId>, time: Duration) -> u32 {
+    let end = runtime::now() + time;
+    let channel = |node| client_channel(node, Duration::from_secs(3));
     let channels: Vec<_> = nodes.into_iter().map(channel).collect();
     let client = |number: usize| {
         let mut kv = KvClient::new(channels[number % channels.len()].clone());
-        R::spawn(async move {
+        runtime::spawn(async move {
             let mut acknowledged = 0;
-            while R::now() < end {
+            while runtime::now() < end {
                 let put = PutRequest {
                     key: format!("client{number}").into(),
                     value: "value".into(),
@@ -303,7 +302,7 @@ async fn put_for<R: Runtime>(nodes: Vec<HostId>, time: Duration) -> u32 {
                 };
                 match kv.put(put).await {
                     Ok(_) => acknowledged += 1,
-                    Err(_) => R::sleep(Duration::from_millis(50)).await,
+                    Err(_) => runtime::sleep(Duration::from_millis(50)).await,
                 }
             }
             acknowledged

@@ -7,8 +7,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use quorate::ids::{ClusterId, Epoch, LogIndex, NodeId};
-use quorate::runtime::Runtime;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::runtime;
 use quorate::tls::config::{Credentials, joiner_client, stranger_server};
 use quorate::tls::name::{cluster_dns, server_name};
 use quorate::tls::{Authority, NodeSubject, PrivateKey, Serial};
@@ -75,7 +74,7 @@ async fn connected() -> (
 ) {
     let cluster = ClusterId(1);
     let key = |seed| PrivateKey::from_seed([seed; 32]);
-    let now = TokioRuntime::wall();
+    let now = runtime::wall();
     let serial = || Serial::from_secret([3; 16]);
     let authority = Authority::create(cluster, key(1), serial(), now).expect("a CA is made");
     let subject = NodeSubject {
@@ -89,9 +88,9 @@ async fn connected() -> (
     let certificate = certificate.expect("a certificate is made");
     let credentials = Credentials::new(key(2), certificate, authority.certificate().clone());
     let credentials = credentials.expect("the key is that of the certificate");
-    let server = stranger_server::<TokioRuntime>(&credentials).expect("a configuration");
+    let server = stranger_server(&credentials).expect("a configuration");
     let pins = vec![key(1).public().hash()];
-    let client = joiner_client::<TokioRuntime>(pins).expect("a configuration");
+    let client = joiner_client(pins).expect("a configuration");
     let name = server_name(&cluster_dns(cluster));
     let (near, far) = tokio::io::duplex(PIPE);
     let connected = tokio::join!(

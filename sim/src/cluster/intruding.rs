@@ -8,12 +8,12 @@ use quorate::ids::NodeId;
 use quorate::membership::MemberView;
 use quorate::node::Invitation;
 use quorate::proto::join::RoleWanted;
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 
 use super::members::remove;
-use super::requests::PATIENCE;
+use super::requests::TIMEOUT;
 use super::service::{LINE_LIFE, Settings, config, peer_address};
-use super::{CLIENT_PORT, Cluster, RETRY, SimulatedRuntime};
+use super::{CLIENT_PORT, Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::{Intrusion, Liar};
 use crate::host::HostId;
@@ -151,11 +151,11 @@ impl<E: Engine> Cluster<'_, E> {
         let asked = Arc::clone(&inner);
         let line = self.world.spawn(host, async move {
             // The cluster may need another leader first.
-            let deadline = E::elapsed() + PATIENCE;
+            let deadline = E::elapsed() + TIMEOUT;
             loop {
                 match asked.invite(invitation.clone()).await {
                     Ok((line, _)) => return Some(line),
-                    Err(_) if E::elapsed() < deadline => SimulatedRuntime::<E>::sleep(RETRY).await,
+                    Err(_) if E::elapsed() < deadline => runtime::sleep(RETRY).await,
                     Err(_) => return None,
                 }
             }
@@ -177,7 +177,7 @@ impl<E: Engine> Cluster<'_, E> {
             let Some(line) = awaited::<E, _>(&visit, &line).await.flatten() else {
                 return;
             };
-            let Some(peers) = join_to_lie::<SimulatedRuntime<E>>(&config, line, role).await else {
+            let Some(peers) = join_to_lie(&config, line, role).await else {
                 return;
             };
             joined.give(peers.identity().node);
@@ -193,7 +193,7 @@ impl<E: Engine> Cluster<'_, E> {
         // The task must not keep the parts of a node that has stopped.
         let inner = Arc::downgrade(&inner);
         let _not_awaited = self.world.spawn(host, async move {
-            SimulatedRuntime::<E>::sleep(lasts / 2).await;
+            runtime::sleep(lasts / 2).await;
             let liar = awaited::<E, _>(&visit, &known).await;
             if let (Some(NodeId(id)), Some(inner)) = (liar, inner.upgrade()) {
                 // If that fails, it goes on lying as a member.
@@ -206,12 +206,12 @@ impl<E: Engine> Cluster<'_, E> {
 
 /// Waits for the answer of a task on another machine while a visit lasts.
 async fn awaited<E: Engine, T>(visit: &Visit<E>, answer: &Answer<T>) -> Option<T> {
-    let deadline = E::elapsed() + PATIENCE;
+    let deadline = E::elapsed() + TIMEOUT;
     while !visit.is_over() && E::elapsed() < deadline {
         if let Some(value) = answer.take() {
             return Some(value);
         }
-        SimulatedRuntime::<E>::sleep(RETRY / 10).await;
+        runtime::sleep(RETRY / 10).await;
     }
     None
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use quorate::ids::NodeId;
 use quorate::node::NodeHandle;
 use quorate::proto::admin::RemoveNodeRequest;
-use quorate::runtime::Runtime;
 
 use super::service::{SharedOperator, invitation};
 use super::{Cluster, RETRY};
@@ -172,7 +171,7 @@ impl<E: Engine> Cluster<'_, E> {
         match status.presence {
             Presence::Starting(why) => Some(why),
             Presence::Down => None,
-            Presence::Up if status.trouble.is_some() => status.trouble,
+            Presence::Up if status.impairment.is_some() => status.impairment,
             Presence::Up => (status.leader.is_none()).then(|| "it hears of no leader".to_owned()),
         }
     }
@@ -410,18 +409,14 @@ impl<E: Engine> Cluster<'_, E> {
 }
 
 /// Makes a join line for one machine.
-async fn make_line<R: Runtime>(
-    inner: &NodeHandle<R>,
-    host: HostId,
-    operator: &SharedOperator,
-) -> bool {
+async fn make_line(inner: &NodeHandle, host: HostId, operator: &SharedOperator) -> bool {
     let made = inner.invite(invitation(1, host.to_string())).await;
     made.map(|(line, _)| guard(operator).own.insert(host, line))
         .is_ok()
 }
 
 /// Removes a member that is dead.
-pub(super) async fn remove<R: Runtime>(inner: &NodeHandle<R>, id: u64) -> bool {
+pub(super) async fn remove(inner: &NodeHandle, id: u64) -> bool {
     let request = RemoveNodeRequest {
         strict: false,
         node: NodeId(id).to_string(),
@@ -431,7 +426,7 @@ pub(super) async fn remove<R: Runtime>(inner: &NodeHandle<R>, id: u64) -> bool {
 }
 
 /// Removes members of this name, which a machine was before it lost its disk.
-async fn remove_named<R: Runtime>(inner: &NodeHandle<R>, name: &str) {
+async fn remove_named(inner: &NodeHandle, name: &str) {
     let view = inner.view().get();
     for row in view.members.values().filter(|row| row.name == name) {
         let _asked_again = remove(inner, row.id).await;

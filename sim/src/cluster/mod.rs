@@ -10,8 +10,6 @@
 
 mod handles;
 mod intruding;
-#[cfg(all(debug_assertions, not(test)))]
-pub mod made;
 mod members;
 mod requests;
 mod service;
@@ -35,7 +33,6 @@ use crate::host::HostId;
 use crate::liveness::{NodeStatus, NotYet, converged};
 use crate::net::{Effect, Rule, groups};
 use crate::options::Options;
-use crate::runtime::SimulatedRuntime;
 use crate::seed::Seed;
 use crate::sync::guard;
 use crate::trace::Keep;
@@ -62,7 +59,7 @@ pub struct Cluster<'world, E: Engine> {
     options: Options,
     /// The machines of all members, and those that are about to join.
     nodes: Vec<HostId>,
-    registry: Registry<SimulatedRuntime<E>>,
+    registry: Registry,
     operator: SharedOperator,
     /// Changes of the members that are not done yet.
     changes: Vec<MemberRequest>,
@@ -104,7 +101,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     /// Plugs the machines of a cluster in, without starting them.
     pub fn plug(world: &'world mut SimulatedWorld<E>, options: Options) -> Self {
         let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
-        let registry: Registry<SimulatedRuntime<E>> = Arc::default();
+        let registry: Registry = Arc::default();
         let operator: SharedOperator = Arc::default();
         let timing = Timing::new(options.heartbeat).trimmed(options.trimming);
         let machines = (1..=options.nodes + options.reserve).map(HostId::new);
@@ -121,12 +118,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 host,
                 Arc::new(move || {
                     let (shown, lines) = (Arc::clone(&shown), Arc::clone(&lines));
-                    Box::pin(run_service::<SimulatedRuntime<E>>(
-                        host,
-                        settings.clone(),
-                        shown,
-                        lines,
-                    ))
+                    Box::pin(run_service(host, settings.clone(), shown, lines))
                 }),
             );
             world.machine(host).disk().set_speed(*speed);

@@ -8,18 +8,18 @@ use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::store::command::Body;
 use quorate::raft::replica::Replica;
-use quorate::runtime::{Runtime, WallTime};
+use quorate::runtime::{self, WallTime};
 use quorate::state::Response;
 use quorate::transport::{Channel, ChannelOptions, PlainDial};
 
 use super::service::invitation;
-use super::{CLIENT_PORT, Cluster, SimulatedRuntime};
+use super::{CLIENT_PORT, Cluster};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::world::SimulatedTime;
 
 /// The longest time of a request. It is longer than the deadlines of a node.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request that was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,18 +31,18 @@ pub enum Failure {
 }
 
 /// A channel to the etcd API of a node, over the simulated network. It connects when it is first
-/// used. A call without a deadline of its own ends after `patience`.
+/// used. A call without a deadline of its own ends after `timeout`.
 #[must_use]
-pub fn client_channel<R: Runtime>(node: HostId, patience: Duration) -> Channel<R> {
+pub fn client_channel(node: HostId, timeout: Duration) -> Channel {
     let options = ChannelOptions {
         connect_timeout: Duration::from_secs(1),
-        call_timeout: patience,
+        call_timeout: timeout,
         keepalive_interval: Duration::from_secs(1),
         keepalive_timeout: Duration::from_secs(2),
-        rest_min: Duration::from_millis(50),
-        rest_max: Duration::from_millis(500),
+        backoff_min: Duration::from_millis(50),
+        backoff_max: Duration::from_millis(500),
     };
-    let dial = PlainDial::<R>::new(format!("{}:{CLIENT_PORT}", node.ip()));
+    let dial = PlainDial::new(format!("{}:{CLIENT_PORT}", node.ip()));
     Channel::new(dial, options)
 }
 
@@ -71,7 +71,7 @@ impl<E: Engine> Cluster<'_, E> {
         let inner = self.inner(host);
         let inner = inner.ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
         let invite = async move { inner.invite(invitation(1, String::new())).await };
-        let made = self.world.run(host, PATIENCE, invite);
+        let made = self.world.run(host, TIMEOUT, invite);
         let made = made.ok_or(Failure::Unknown)?;
         let (_, token) = made.map_err(|error| Failure::Refused(error.to_string()))?;
         Ok(WallTime::from_millis(token.expires_at_ms))
@@ -81,14 +81,14 @@ impl<E: Engine> Cluster<'_, E> {
     pub(super) fn on<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &mut self,
         number: u16,
-        ask: impl FnOnce(Arc<Replica<SimulatedRuntime<E>>>) -> F,
+        ask: impl FnOnce(Arc<Replica>) -> F,
     ) -> Result<T, Failure> {
         let host = HostId::new(number);
         let replica = self
             .replica(host)
             .ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
         self.world
-            .run(host, PATIENCE, ask(replica))
+            .run(host, TIMEOUT, ask(replica))
             .ok_or(Failure::Unknown)
     }
 
@@ -125,19 +125,19 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the write was not acknowledged. Even a refused write may have taken effect.
     pub fn put_as_client(&mut self, number: u16, key: &str, value: &str) -> Result<(), Failure> {
-        self.put_patiently(number, key, value, PATIENCE / 2)
+        self.put_within(number, key, value, TIMEOUT / 2)
     }
 
-    /// The same for a client that waits for `patience`.
+    /// The same for a client that waits for `timeout`.
     ///
     /// # Errors
     /// When the write was not acknowledged. Even a refused write may have taken effect.
-    pub fn put_patiently(
+    pub fn put_within(
         &mut self,
         number: u16,
         key: &str,
         value: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), Failure> {
         let host = HostId::new(number);
         let request = PutRequest {
@@ -146,10 +146,10 @@ impl<E: Engine> Cluster<'_, E> {
             ..PutRequest::default()
         };
         let asked = async move {
-            let channel = client_channel::<SimulatedRuntime<E>>(host, patience);
+            let channel = client_channel(host, timeout);
             KvClient::new(channel).put(request).await
         };
-        match self.world.run(host, PATIENCE, asked) {
+        match self.world.run(host, TIMEOUT, asked) {
             Some(Ok(_)) => Ok(()),
             Some(Err(status)) => Err(Failure::Refused(status.message().to_owned())),
             None => Err(Failure::Unknown),
@@ -168,7 +168,7 @@ impl<E: Engine> Cluster<'_, E> {
                     ..PutRequest::default()
                 });
                 let replica = Arc::clone(&replica);
-                SimulatedRuntime::<E>::spawn(async move { replica.command(body).await.is_ok() })
+                runtime::spawn(async move { replica.command(body).await.is_ok() })
             };
             let mut acknowledged = 0;
             for task in (0..count).map(put).collect::<Vec<_>>() {

@@ -15,11 +15,11 @@ use quorate::node::config::{ClientAccess, NodeConfig};
 use quorate::node::{Invitation, Node, NodeError, NodeHandle, Wipe, join};
 use quorate::proto::join::RoleWanted;
 use quorate::raft::config::Timing;
-use quorate::runtime::{Disk, Found, Runtime};
+use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;
 
-use super::requests::PATIENCE;
+use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
 use crate::sync::guard;
@@ -31,7 +31,7 @@ pub(super) const STARTING: &str = "begins";
 pub(super) const LINE_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The nodes of a cluster, by machine.
-pub(super) type Registry<R> = Arc<Mutex<BTreeMap<HostId, NodeState<R>>>>;
+pub(super) type Registry = Arc<Mutex<BTreeMap<HostId, NodeState>>>;
 
 /// The work of the operator that the machines need.
 pub(super) type SharedOperator = Arc<Mutex<Operator>>;
@@ -58,9 +58,9 @@ impl Operator {
 }
 
 /// The state of a node: starting, with the last error if there was one, or up.
-pub(super) enum NodeState<R: Runtime> {
+pub(super) enum NodeState {
     Starting(String),
-    Up(Weak<NodeHandle<R>>),
+    Up(Weak<NodeHandle>),
 }
 
 /// The settings that all nodes of a run share, and the failure domain of one node.
@@ -72,10 +72,10 @@ pub(super) struct Settings {
 }
 
 /// Runs the node of a machine, and starts it again whenever it has ended.
-pub(super) async fn run_service<R: Runtime>(
+pub(super) async fn run_service(
     host: HostId,
     settings: Settings,
-    registry: Registry<R>,
+    registry: Registry,
     operator: SharedOperator,
 ) {
     guard(&registry).insert(host, NodeState::Starting(STARTING.to_owned()));
@@ -83,11 +83,11 @@ pub(super) async fn run_service<R: Runtime>(
         guard(&registry).insert(host, NodeState::Starting(error.to_string()));
     };
     loop {
-        match start_node::<R>(host, &settings, &operator).await {
+        match start_node(host, &settings, &operator).await {
             Ok(mut node) => {
                 guard(&registry).insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
                 if host == FIRST {
-                    invite::<R>(&node, &operator).await;
+                    invite(&node, &operator).await;
                 }
                 let stop = Arc::new(Notify::new());
                 guard(&operator).stops.insert(host, Arc::clone(&stop));
@@ -102,12 +102,12 @@ pub(super) async fn run_service<R: Runtime>(
             }
             Err(error) => show(&error),
         }
-        R::sleep(RETRY).await;
+        runtime::sleep(RETRY).await;
     }
 }
 
 /// Waits until a node fails or is told to stop. Answers the error of a node that has failed.
-async fn failed_or_stopped<R: Runtime>(node: &mut Node<R>, stop: &Notify) -> Option<NodeError> {
+async fn failed_or_stopped(node: &mut Node, stop: &Notify) -> Option<NodeError> {
     let (mut failed, mut told) = (pin!(node.failed()), pin!(stop.notified()));
     poll_fn(|context| match failed.as_mut().poll(context) {
         Poll::Ready(error) => Poll::Ready(Some(error)),
@@ -118,11 +118,11 @@ async fn failed_or_stopped<R: Runtime>(node: &mut Node<R>, stop: &Notify) -> Opt
 
 /// Starts a node. The first one makes the cluster and the others join it, unless their disks have
 /// an identity already.
-async fn start_node<R: Runtime>(
+async fn start_node(
     host: HostId,
     settings: &Settings,
     operator: &SharedOperator,
-) -> Result<Node<R>, NodeError> {
+) -> Result<Node, NodeError> {
     let config = config(host, settings);
     let (later, made) = {
         let operator = guard(operator);
@@ -132,7 +132,7 @@ async fn start_node<R: Runtime>(
     if host == FIRST && !later && !made {
         return Node::start(config, Beginning::Usual).await;
     }
-    let identity = R::disk().find(&config.data_dir.join("identity.json"));
+    let identity = runtime::disk().find(&config.data_dir.join("identity.json"));
     if !matches!(identity, Ok(Found::File)) {
         let line = loop {
             let found = {
@@ -143,19 +143,19 @@ async fn start_node<R: Runtime>(
             if let Some(line) = found {
                 break line;
             }
-            R::sleep(RETRY).await;
+            runtime::sleep(RETRY).await;
         };
-        join::<R>(&config, line, RoleWanted::Any, Wipe::Refuse, PATIENCE).await?;
+        join(&config, line, RoleWanted::Any, Wipe::Refuse, TIMEOUT).await?;
     }
     Node::start(config, Beginning::Existing).await
 }
 
 /// Has the first node make the line with which all others join.
-async fn invite<R: Runtime>(node: &Node<R>, operator: &SharedOperator) {
+async fn invite(node: &Node, operator: &SharedOperator) {
     while guard(operator).general.is_none() {
         match node.handle().invite(invitation(1_000, String::new())).await {
             Ok((made, _)) => guard(operator).general = Some(made),
-            Err(_) => R::sleep(RETRY).await,
+            Err(_) => runtime::sleep(RETRY).await,
         }
     }
 }

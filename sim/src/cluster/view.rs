@@ -8,7 +8,7 @@ use quorate::raft::replica::Replica;
 use quorate::runtime::WallTime;
 
 use super::service::{NodeState, STARTING};
-use super::{Cluster, FIRST, SimulatedRuntime};
+use super::{Cluster, FIRST};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::invariants::Finding;
@@ -47,7 +47,7 @@ impl<E: Engine> Cluster<'_, E> {
             .map(|(_, number)| number)
     }
 
-    pub(super) fn inner(&self, host: HostId) -> Option<Arc<NodeHandle<SimulatedRuntime<E>>>> {
+    pub(super) fn inner(&self, host: HostId) -> Option<Arc<NodeHandle>> {
         if !self.world.is_running(host) {
             return None;
         }
@@ -57,7 +57,7 @@ impl<E: Engine> Cluster<'_, E> {
         }
     }
 
-    pub(super) fn replica(&self, host: HostId) -> Option<Arc<Replica<SimulatedRuntime<E>>>> {
+    pub(super) fn replica(&self, host: HostId) -> Option<Arc<Replica>> {
         self.inner(host).map(|inner| Arc::clone(inner.replica()))
     }
 
@@ -168,8 +168,8 @@ impl<E: Engine> Cluster<'_, E> {
                     .len()
                     > 1
             }),
-            trouble: replica
-                .and_then(|replica| replica.trouble().reason().or_else(|| replica.ended())),
+            impairment: replica
+                .and_then(|replica| replica.problem().reason().or_else(|| replica.ended())),
             digest: None,
         }
     }

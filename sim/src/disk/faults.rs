@@ -188,9 +188,9 @@ impl DiskSpeed {
     }
 }
 
-/// A trouble of a disk, which ends after a while.
+/// An impairment of a disk, which ends after a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
+pub enum Impairment {
     /// Every operation takes at least this long.
     Slow(DiskSpeed),
     /// The most bytes that fit on the disk.
@@ -199,26 +199,26 @@ pub enum Trouble {
     Errors(DiskFaults),
 }
 
-/// The number of a trouble that has begun, by which it is ended.
+/// The number of an impairment that has begun, by which it is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TroubleId(u64);
+pub struct ImpairmentId(u64);
 
-impl TroubleId {
-    /// The trouble of this number. A world gives each trouble of a disk another number.
+impl ImpairmentId {
+    /// The impairment of this number. A world gives each impairment of a disk another number.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 }
 
-/// How a disk is by itself, and what is wrong with it for a while. With several troubles the disk
+/// How a disk is by itself, and what is wrong with it for a while. With several impairments the disk
 /// is as bad as the worst of them, and each ends on its own.
 #[derive(Debug, Clone)]
 pub(super) struct Condition {
     pub(super) speed: DiskSpeed,
     pub(super) capacity: Option<u64>,
     pub(super) faults: DiskFaults,
-    troubles: BTreeMap<TroubleId, Trouble>,
+    impairments: BTreeMap<ImpairmentId, Impairment>,
     begun: u64,
 }
 
@@ -228,41 +228,42 @@ impl Condition {
             speed: DiskSpeed::instant(),
             capacity: None,
             faults: DiskFaults::none(),
-            troubles: BTreeMap::new(),
+            impairments: BTreeMap::new(),
             begun: 0,
         }
     }
 
-    pub(super) fn begin(&mut self, trouble: Trouble) -> TroubleId {
+    pub(super) fn begin(&mut self, impairment: Impairment) -> ImpairmentId {
         self.begun += 1;
-        self.troubles.insert(TroubleId(self.begun), trouble);
-        TroubleId(self.begun)
+        self.impairments
+            .insert(ImpairmentId(self.begun), impairment);
+        ImpairmentId(self.begun)
     }
 
-    pub(super) fn end(&mut self, id: TroubleId) {
-        self.troubles.remove(&id);
+    pub(super) fn end(&mut self, id: ImpairmentId) {
+        self.impairments.remove(&id);
     }
 
     /// Ends everything that is wrong. The disk keeps its speed, because that is no fault.
     pub(super) fn heal(&mut self) {
-        self.troubles.clear();
+        self.impairments.clear();
         self.capacity = None;
         self.faults = DiskFaults::none();
     }
 
-    /// The present speed, capacity and faults, with all troubles.
+    /// The present speed, capacity and faults, with all impairments.
     pub(super) fn present(&self) -> (DiskSpeed, Option<u64>, DiskFaults) {
         type Present = (DiskSpeed, Option<u64>, DiskFaults);
         let start = (self.speed, self.capacity, self.faults);
-        let worse = |(speed, capacity, faults): Present, trouble: &Trouble| match trouble {
-            Trouble::Slow(slow) => (DiskSpeed::slowest(speed, *slow), capacity, faults),
-            Trouble::Full(most) => {
+        let worse = |(speed, capacity, faults): Present, impairment: &Impairment| match impairment {
+            Impairment::Slow(slow) => (DiskSpeed::slowest(speed, *slow), capacity, faults),
+            Impairment::Full(most) => {
                 let least = capacity.map_or(*most, |bytes| bytes.min(*most));
                 (speed, Some(least), faults)
             }
-            Trouble::Errors(more) => (speed, capacity, DiskFaults::worst(faults, *more)),
+            Impairment::Errors(more) => (speed, capacity, DiskFaults::worst(faults, *more)),
         };
-        self.troubles.values().fold(start, worse)
+        self.impairments.values().fold(start, worse)
     }
 }
 
@@ -343,19 +344,19 @@ mod tests {
     use crate::seed::Seed;
 
     #[test]
-    fn trouble_that_ends_ends_no_other_and_leaves_the_own_speed() {
+    fn impairment_that_ends_ends_no_other_and_leaves_the_own_speed() {
         let millis = |millis| DiskSpeed::syncing_in(Duration::from_millis(millis));
         let sync = |condition: &Condition| condition.present().0.sync.as_millis();
         let mut disk = Condition::good();
         disk.speed = millis(2);
-        let first = disk.begin(Trouble::Slow(millis(90)));
-        let second = disk.begin(Trouble::Slow(millis(40)));
-        let full = disk.begin(Trouble::Full(500));
+        let first = disk.begin(Impairment::Slow(millis(90)));
+        let second = disk.begin(Impairment::Slow(millis(40)));
+        let full = disk.begin(Impairment::Full(500));
         let failing = DiskFaults {
             sync_error: Rate::ALWAYS,
             ..DiskFaults::none()
         };
-        let errors = disk.begin(Trouble::Errors(failing));
+        let errors = disk.begin(Impairment::Errors(failing));
         assert_eq!(sync(&disk), 90);
         disk.end(first);
         assert_eq!(sync(&disk), 40);
@@ -363,7 +364,7 @@ mod tests {
         assert_eq!(disk.present(), (millis(2), Some(500), failing));
         disk.end(errors);
         assert_eq!(disk.present(), (millis(2), Some(500), DiskFaults::none()));
-        let _ = disk.begin(Trouble::Full(800));
+        let _ = disk.begin(Impairment::Full(800));
         assert_eq!(disk.present().1, Some(500));
         disk.end(full);
         assert_eq!(disk.present().1, Some(800));

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate::runtime::{Access, Disk, Found};
+use quorate::runtime::{Access, Disk, Found, Lock};
 
 use super::Inner;
 use super::image::directory_of;
@@ -48,8 +48,6 @@ impl fmt::Debug for Mount {
 }
 
 impl Disk for Mount {
-    type Lock = FileLock;
-
     fn vfs(&self) -> Option<String> {
         Some(self.disk.registration.name().to_owned())
     }
@@ -207,7 +205,7 @@ impl Disk for Mount {
         })
     }
 
-    fn lock(&self, path: &Path) -> io::Result<FileLock> {
+    fn lock(&self, path: &Path) -> io::Result<Lock> {
         let path = text(path)?;
         let token = self.with(path, |state, generation| {
             if state.image.find(path).is_none() {
@@ -220,11 +218,11 @@ impl Disk for Mount {
             state.advisory_locks.insert(path.to_owned(), token);
             Ok(token)
         })?;
-        Ok(FileLock {
+        Ok(Box::new(FileLock {
             disk: Arc::clone(&self.disk),
             path: path.to_owned(),
             token,
-        })
+        }))
     }
 }
 

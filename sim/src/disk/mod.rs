@@ -48,7 +48,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use self::faults::{
-    CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Rate, Reach, Trouble, TroubleId,
+    CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Impairment, ImpairmentId, Rate, Reach,
 };
 pub use self::file_image::SECTOR;
 pub use self::files::{FileLock, Mount};
@@ -115,15 +115,15 @@ impl Disk {
         self.inner.power.set_outages(outages);
     }
 
-    /// Begins a trouble. Those that there are go on.
+    /// Begins an impairment. Those that there are go on.
     #[must_use]
-    pub fn begin(&self, trouble: Trouble) -> TroubleId {
-        guard(&self.inner.state).alter(|condition| condition.begin(trouble))
+    pub fn begin(&self, impairment: Impairment) -> ImpairmentId {
+        guard(&self.inner.state).alter(|condition| condition.begin(impairment))
     }
 
-    /// Ends one trouble, and no other. Nothing happens if a heal has ended it before.
-    pub fn end(&self, trouble: TroubleId) {
-        guard(&self.inner.state).alter(|condition| condition.end(trouble));
+    /// Ends one impairment, and no other. Nothing happens if a heal has ended it before.
+    pub fn end(&self, impairment: ImpairmentId) {
+        guard(&self.inner.state).alter(|condition| condition.end(impairment));
     }
 
     /// Sets how often operations go wrong, until a heal.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{ClockTrouble, Strobe};
+use crate::clock::{ClockImpairment, Strobe};
 use crate::host::HostId;
 use crate::trace::Place;
 use crate::world::{Later, Outcome, World};
@@ -22,17 +22,17 @@ pub enum ClockFault {
 
 impl ClockFault {
     pub(super) fn inject<W: World + ?Sized>(&self, world: &mut W, lasts: Duration) -> Outcome {
-        let (host, name, trouble) = match *self {
+        let (host, name, impairment) = match *self {
             Self::Drift(host, per_million) => {
-                (host, "clock-drift", ClockTrouble::Drift(per_million))
+                (host, "clock-drift", ClockImpairment::Drift(per_million))
             }
-            Self::Jump(host, by) => (host, "clock-jump", ClockTrouble::Jump(by)),
-            Self::Bump(host, millis) => (host, "clock-bump", ClockTrouble::Bump(millis)),
-            Self::Strobe(host, strobe) => (host, "clock-strobe", ClockTrouble::Strobe(strobe)),
+            Self::Jump(host, by) => (host, "clock-jump", ClockImpairment::Jump(by)),
+            Self::Bump(host, millis) => (host, "clock-bump", ClockImpairment::Bump(millis)),
+            Self::Strobe(host, strobe) => (host, "clock-strobe", ClockImpairment::Strobe(strobe)),
         };
-        let (outcome, begun) = world.begin_clock_trouble(host, trouble);
+        let (outcome, begun) = world.begin_clock_impairment(host, impairment);
         if let Some(begun) = begun {
-            world.later(lasts, Later::EndClockTrouble(host, begun));
+            world.later(lasts, Later::EndClockImpairment(host, begun));
             world.count(Place::Host(host), name, format!("{self:?} {begun:?}"));
         }
         outcome

@@ -26,7 +26,7 @@
 
 use std::time::Duration;
 
-use crate::disk::{CrashMode, DiskFaults, Rate, Trouble};
+use crate::disk::{CrashMode, DiskFaults, Impairment, Rate};
 use crate::host::HostId;
 use crate::trace::Place;
 use crate::world::{Later, Outcome, World};
@@ -133,7 +133,7 @@ fn lying<W: World + ?Sized>(
     faults: DiskFaults,
     lasts: Duration,
 ) -> Outcome {
-    let (outcome, begun) = world.begin_disk_trouble(host, Trouble::Errors(faults));
+    let (outcome, begun) = world.begin_disk_impairment(host, Impairment::Errors(faults));
     if let Some(begun) = begun {
         let name = match faults.lost_write > Rate::NEVER {
             true => "disk-loses-writes",
@@ -141,7 +141,7 @@ fn lying<W: World + ?Sized>(
         };
         world.count(Place::Host(host), name, format!("{begun:?}"));
         world.doubt(host);
-        world.later(lasts, Later::EndDiskTrouble(host, begun));
+        world.later(lasts, Later::EndDiskImpairment(host, begun));
         world.later(lasts, Later::Reboot(host));
     }
     outcome

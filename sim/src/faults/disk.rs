@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::disk::{DiskFaults, DiskSpeed, Trouble};
+use crate::disk::{DiskFaults, DiskSpeed, Impairment};
 use crate::host::HostId;
 use crate::trace::Place;
 use crate::world::{Later, Outcome, World};
 
-/// Trouble with the disk of one machine.
+/// Impairment with the disk of one machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiskTrouble {
+pub enum DiskImpairment {
     /// Every operation takes longer.
     Slow(HostId, DiskSpeed),
     /// The next operation takes very long.
@@ -20,7 +20,7 @@ pub enum DiskTrouble {
     Errors(HostId, DiskFaults),
 }
 
-impl DiskTrouble {
+impl DiskImpairment {
     pub(super) fn inject<W: World + ?Sized>(&self, world: &mut W, lasts: Duration) -> Outcome {
         let (host, name) = match self {
             Self::Slow(host, _) => (*host, "disk-slow"),
@@ -29,19 +29,21 @@ impl DiskTrouble {
             Self::Errors(host, _) => (*host, "disk-errors"),
         };
         let (outcome, begun) = match self {
-            Self::Slow(_, speed) => world.begin_disk_trouble(host, Trouble::Slow(*speed)),
+            Self::Slow(_, speed) => world.begin_disk_impairment(host, Impairment::Slow(*speed)),
             Self::Full(_, left) => match world.stored(host) {
-                Ok(stored) => world.begin_disk_trouble(host, Trouble::Full(stored + left)),
+                Ok(stored) => world.begin_disk_impairment(host, Impairment::Full(stored + left)),
                 Err(outcome) => (outcome, None),
             },
-            Self::Errors(_, faults) => world.begin_disk_trouble(host, Trouble::Errors(*faults)),
+            Self::Errors(_, faults) => {
+                world.begin_disk_impairment(host, Impairment::Errors(*faults))
+            }
             Self::Stalled(_) => (world.stall_disk(host, lasts), None),
         };
         if let Some(begun) = begun {
-            world.later(lasts, Later::EndDiskTrouble(host, begun));
+            world.later(lasts, Later::EndDiskImpairment(host, begun));
         }
         if outcome == Outcome::Installed {
-            // The end of a trouble names its number. A stall ends by itself.
+            // The end of an impairment names its number. A stall ends by itself.
             let end = match begun {
                 Some(begun) => format!("{begun:?}"),
                 None => format!("micros: {}", lasts.as_micros()),

@@ -25,7 +25,7 @@ use std::time::Duration;
 pub use self::atlas::Atlas;
 pub use self::clock::ClockFault;
 pub use self::damage::{Damage, Rot};
-pub use self::disk::DiskTrouble;
+pub use self::disk::DiskImpairment;
 pub use self::domain::{DomainLoss, domain_of};
 pub use self::intrusion::{Intrusion, Liar};
 pub use self::link::{LinkFault, Shape};
@@ -272,7 +272,7 @@ pub enum Fault {
     /// A fault of processes, or of the power of machines.
     Process(ProcessFault),
     /// A fault of a disk.
-    Disk(DiskTrouble),
+    Disk(DiskImpairment),
     /// A fault of clocks.
     Clock(ClockFault),
     /// A failure domain is lost.
@@ -434,9 +434,9 @@ mod tests {
         let mut world = Processes::of(&[ONE, TWO]);
         let slow = DiskSpeed::syncing_in(SECOND);
         for fault in [
-            Fault::Disk(DiskTrouble::Slow(ONE, slow)),
-            Fault::Disk(DiskTrouble::Stalled(ONE)),
-            Fault::Disk(DiskTrouble::Full(ONE, 100)),
+            Fault::Disk(DiskImpairment::Slow(ONE, slow)),
+            Fault::Disk(DiskImpairment::Stalled(ONE)),
+            Fault::Disk(DiskImpairment::Full(ONE, 100)),
             Fault::Clock(ClockFault::Jump(ONE, SECOND)),
             Fault::Damage(Damage::Wiped(ONE)),
             Fault::Link(LinkFault::Reset(ONE, TWO)),

@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, RngExt};
 
 use super::{
-    Atlas, ClockFault, Damage, DiskTrouble, DomainLoss, Fault, Intrusion, Kind, Liar, LinkFault,
+    Atlas, ClockFault, Damage, DiskImpairment, DomainLoss, Fault, Intrusion, Kind, Liar, LinkFault,
     MemberChange, ProcessFault, Rot, Shape, SlowMachine, domain_of,
 };
 use crate::clock::Strobe;
@@ -235,10 +235,13 @@ impl Schedule {
             }
             Kind::SlowDisk => {
                 let sync = Duration::from_millis(self.rng.random_range(10..150));
-                Fault::Disk(DiskTrouble::Slow(self.node(), DiskSpeed::syncing_in(sync)))
+                Fault::Disk(DiskImpairment::Slow(
+                    self.node(),
+                    DiskSpeed::syncing_in(sync),
+                ))
             }
-            Kind::StalledDisk => Fault::Disk(DiskTrouble::Stalled(self.node())),
-            Kind::FullDisk => Fault::Disk(DiskTrouble::Full(
+            Kind::StalledDisk => Fault::Disk(DiskImpairment::Stalled(self.node())),
+            Kind::FullDisk => Fault::Disk(DiskImpairment::Full(
                 self.node(),
                 self.rng.random_range(0..100_000),
             )),
@@ -260,7 +263,7 @@ impl Schedule {
                     },
                 ];
                 let faults = *kinds.choose(&mut self.rng).expect("there are three");
-                Fault::Disk(DiskTrouble::Errors(self.node(), faults))
+                Fault::Disk(DiskImpairment::Errors(self.node(), faults))
             }
             Kind::Drift => {
                 let drift = self.drift_per_million;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::DiskTrouble;
+use super::DiskImpairment;
 use crate::disk::DiskSpeed;
 use crate::host::HostId;
 use crate::net::{Effect, Rule};
@@ -38,7 +38,7 @@ impl SlowMachine {
         world.count(Place::Host(self.host), "machine-slow", detail);
         world.later(lasts, Later::EndSlowness(self.host, begun));
         // A world that cannot slow disks or links still has a slow processor.
-        let _ = DiskTrouble::Slow(self.host, self.disk).inject(world, lasts);
+        let _ = DiskImpairment::Slow(self.host, self.disk).inject(world, lasts);
         let (least, most) = self.delay;
         let bytes_per_second = self.bytes_per_second;
         for effect in [

@@ -23,7 +23,7 @@ use quorate::proto::join::{
 use quorate::proto::peer::{ProposeRequest, ReadIndexRequest, RecallRequest, ReportRequest};
 use quorate::raft::append_stream::AppendStream;
 use quorate::raft::peers::Peers;
-use quorate::runtime::{Runtime, timeout};
+use quorate::runtime;
 use quorate::tls::PeerIdentity;
 use quorate::tls::config::Credentials;
 use quorate::tls::handshake::NodeTls;
@@ -34,11 +34,10 @@ use tonic::{Code, Status};
 use super::Visit;
 use super::lies::{Lies, everything};
 use crate::engine::Engine;
-use crate::runtime::SimulatedRuntime;
 use crate::seed::Seed;
 
 /// How long a liar waits for an answer.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a liar goes on trying to join.
 const JOINS_WITHIN: Duration = Duration::from_secs(20);
 
@@ -137,7 +136,7 @@ impl Call {
 /// When a node carries out a call that it has to refuse.
 pub(crate) async fn lie<E: Engine>(
     visit: Visit<E>,
-    peers: Arc<Peers<SimulatedRuntime<E>>>,
+    peers: Arc<Peers>,
     standing: Standing,
     targets: Vec<NodeId>,
     seed: Seed,
@@ -154,7 +153,7 @@ pub(crate) async fn lie<E: Engine>(
         };
         if call.is_told_by(standing) {
             let told = tell(&peers, to, call, &mut lies);
-            let answer = timeout::<SimulatedRuntime<E>, _>(PATIENCE, told).await;
+            let answer = runtime::timeout(TIMEOUT, told).await;
             let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("")));
             assert!(
                 answer.is_err() || call.may_succeed(standing),
@@ -167,17 +166,12 @@ pub(crate) async fn lie<E: Engine>(
             }
         }
         let pause = Duration::from_millis(lies.rng.random_range(1..40));
-        SimulatedRuntime::<E>::sleep(pause).await;
+        runtime::sleep(pause).await;
     }
 }
 
 /// Makes one call with drawn content.
-async fn tell<R: Runtime>(
-    peers: &Arc<Peers<R>>,
-    to: NodeId,
-    call: Call,
-    lies: &mut Lies,
-) -> Result<(), Status> {
+async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Result<(), Status> {
     let mut raft = peers.client(to);
     let mut members = peers.membership(to);
     let mut kv = KvClient::new(peers.channel(to));
@@ -310,10 +304,10 @@ fn addresses(lies: &mut Lies) -> Vec<String> {
 ///
 /// # Errors
 /// When they cannot be used.
-pub(super) fn speak_as<R: Runtime>(
+pub(super) fn speak_as(
     credentials: Credentials,
     view: SharedView,
-) -> Result<Arc<Peers<R>>, quorate::tls::TlsError> {
+) -> Result<Arc<Peers>, quorate::tls::TlsError> {
     let shown = PeerIdentity::from_certificate(credentials.certificate())?;
     let identity = Identity {
         cluster: shown.cluster,
@@ -321,25 +315,25 @@ pub(super) fn speak_as<R: Runtime>(
         node: shown.node,
     };
     let tls = NodeTls::new(credentials, view)?;
-    Ok(Arc::new(Peers::new(identity, tls, PATIENCE / 2)))
+    Ok(Arc::new(Peers::new(identity, tls, TIMEOUT / 2)))
 }
 
 /// Joins a cluster, and answers a way to speak to its members. No node is started.
-pub(crate) async fn join_to_lie<R: Runtime>(
+pub(crate) async fn join_to_lie(
     config: &NodeConfig,
     line: JoinLine,
     role: RoleWanted,
-) -> Option<Arc<Peers<R>>> {
-    join::<R>(config, line, role, Wipe::Refuse, JOINS_WITHIN)
+) -> Option<Arc<Peers>> {
+    join(config, line, role, Wipe::Refuse, JOINS_WITHIN)
         .await
         .ok()?;
-    let files = IdentityFiles::new(R::disk(), &config.data_dir);
+    let files = IdentityFiles::new(runtime::disk(), &config.data_dir);
     let kept = files.read().ok()??;
     speak_as(kept.credentials, SharedView::new(kept.view)).ok()
 }
 
 /// Speaks as a node that runs, with its key and certificate.
-pub(crate) fn stolen<R: Runtime>(node: &Peers<R>) -> Arc<Peers<R>> {
+pub(crate) fn stolen(node: &Peers) -> Arc<Peers> {
     let (identity, tls) = (node.identity(), node.tls().clone());
-    Arc::new(Peers::new(identity, tls, PATIENCE / 2))
+    Arc::new(Peers::new(identity, tls, TIMEOUT / 2))
 }

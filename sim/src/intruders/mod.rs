@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 
 pub(crate) use self::liar::{Standing, join_to_lie, lie, stolen};
 pub(crate) use self::stranger::{Ports, bother};
@@ -28,7 +28,6 @@ pub(crate) use self::stranger::{Ports, bother};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::machine::Machine;
-use crate::runtime::SimulatedRuntime;
 
 /// The machine of all intruders. Nodes have lower numbers.
 pub(crate) const INTRUDERS: HostId = HostId::new(201);
@@ -84,7 +83,7 @@ impl<E: Engine> Visit<E> {
         let until = E::elapsed() + time;
         while !self.is_over() && E::elapsed() < until {
             let left = until.saturating_sub(E::elapsed());
-            SimulatedRuntime::<E>::sleep(left.min(LOOK)).await;
+            runtime::sleep(left.min(LOOK)).await;
         }
     }
 

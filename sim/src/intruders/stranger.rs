@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::ids::{LogIndex, NodeId};
 use quorate::membership::{MemberView, SharedView};
-use quorate::runtime::{Runtime, Stream, timeout};
+use quorate::runtime::{self, Stream};
 use quorate::tls::config::{Credentials, PEER_PROTOCOL, joiner_client};
 use quorate::tls::handshake::connect_as_stranger;
 use quorate::tls::name::{cluster_dns, public_key, server_name};
@@ -24,7 +24,6 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection};
 use super::Visit;
 use super::liar::{Standing, lie, speak_as};
 use crate::engine::Engine;
-use crate::runtime::SimulatedRuntime;
 use crate::seed::Seed;
 
 /// The most connections of a burst. This is more than a node takes from clients.
@@ -83,8 +82,8 @@ pub(crate) async fn bother<E: Engine>(visit: Visit<E>, ports: Ports, seed: Seed)
             rng: seed.indexed(number).rng(),
         };
         // The node may end the connection at any time.
-        drop(SimulatedRuntime::<E>::spawn(async move {
-            drop(timeout::<SimulatedRuntime<E>, _>(LONGEST, stranger.play(trick)).await);
+        drop(runtime::spawn(async move {
+            drop(runtime::timeout(LONGEST, stranger.play(trick)).await);
         }));
         visit
             .rest(Duration::from_millis(rng.random_range(20..200)))
@@ -134,8 +133,7 @@ impl<E: Engine> Stranger<E> {
             }
             Trick::HalfFrames if to_peers => {
                 let view = &ports.view;
-                let stranger =
-                    connect_as_stranger::<SimulatedRuntime<E>>(address, view.cluster, self.pins());
+                let stranger = connect_as_stranger(address, view.cluster, self.pins());
                 let (stream, _) = stranger.await?;
                 self.count(trick, address);
                 self.send_half_frames(stream, stay).await?;
@@ -179,12 +177,8 @@ impl<E: Engine> Stranger<E> {
         self.visit.count("stranger-connected", detail);
     }
 
-    async fn connect(
-        &self,
-        address: &str,
-        trick: Trick,
-    ) -> io::Result<<SimulatedRuntime<E> as Runtime>::Stream> {
-        let stream = SimulatedRuntime::<E>::connect(address).await?;
+    async fn connect(&self, address: &str, trick: Trick) -> io::Result<Box<dyn Stream>> {
+        let stream = runtime::connect(address).await?;
         self.count(trick, address);
         Ok(stream)
     }
@@ -198,7 +192,7 @@ impl<E: Engine> Stranger<E> {
     }
 
     fn member_without_certificate(&self) -> io::Result<ClientConfig> {
-        let joiner = joiner_client::<SimulatedRuntime<E>>(self.pins()).map_err(io::Error::other)?;
+        let joiner = joiner_client(self.pins()).map_err(io::Error::other)?;
         let mut config = (*joiner).clone();
         config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         Ok(config)
@@ -223,7 +217,7 @@ impl<E: Engine> Stranger<E> {
             PrivateKey::from_seed(seed)
         };
         let (authority, own) = (key(), key());
-        let now = SimulatedRuntime::<E>::wall();
+        let now = runtime::wall();
         let serial = || Serial::from_secret([7; 16]);
         let authority = Authority::create(view.cluster, authority, serial(), now)?;
         let members: Vec<NodeId> = view.members.keys().copied().collect();

@@ -1,7 +1,7 @@
 //! A node applies only entries that its own log has made durable. A quorum may have made an entry
 //! durable before this node has.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

@@ -1,7 +1,7 @@
 //! Between two starts the applied index of a node only grows, and a snapshot does not lower it
 //! either.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

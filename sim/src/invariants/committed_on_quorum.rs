@@ -6,7 +6,7 @@
 //! next configuration in the log is either joint with that set or is that set alone, so that a
 //! majority of it was needed in any case.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

@@ -3,7 +3,7 @@
 //! Clients see an unsynced vote only after many runs. This check finds it at the first crash that
 //! loses the vote.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

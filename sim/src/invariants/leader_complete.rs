@@ -1,7 +1,7 @@
 //! The log of a leader has every entry that was committed before. The cluster would overwrite a
 //! missing one everywhere.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

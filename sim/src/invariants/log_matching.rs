@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{EntryId, Invariant, Seen, Violation};
 

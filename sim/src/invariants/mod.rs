@@ -55,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 pub use self::ledger::{Configuration, Ledger, Standing};
 pub use self::violation::{EntryId, Violation};

@@ -1,6 +1,6 @@
 //! A node votes once in a term, and never goes back to an earlier term.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

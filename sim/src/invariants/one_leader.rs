@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

@@ -1,6 +1,6 @@
 //! An entry is purged from the log only after the state contains it.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

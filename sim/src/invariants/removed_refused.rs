@@ -1,6 +1,6 @@
 //! A node that knows that a member was removed accepts no call of that member any more.
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

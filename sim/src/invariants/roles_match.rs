@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate::event::Event;
 use quorate::proto::store::Role;
-use quorate::runtime::Event;
 
 use super::{Invariant, Seen, Violation};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::ledger::Configuration;
 use super::{Invariant, Seen, Violation};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::runtime::Event;
+use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 

@@ -153,7 +153,7 @@ mod tests {
     use crate::seed::Seed;
     use crate::trace::{Keep, Trace};
 
-    /// A clock that stands still.
+    /// A clock that stalls.
     struct Never;
 
     impl Time for Never {

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 pub use self::simulated::{Absence, Answer, Program, SimulatedWorld, simulate};
 
-use crate::clock::{ClockTrouble, ClockTroubleId};
-use crate::disk::{CrashMode, Trouble, TroubleId};
+use crate::clock::{ClockImpairment, ClockImpairmentId};
+use crate::disk::{CrashMode, Impairment, ImpairmentId};
 use crate::host::HostId;
 use crate::net::{Rule, RuleId};
-use crate::slowness::ProcessorTroubleId;
+use crate::slowness::ProcessorImpairmentId;
 use crate::trace::Place;
 
 /// The outcome of a request to a world.
@@ -66,12 +66,12 @@ pub enum Later {
     Reboot(HostId),
     /// Ends a pause of a machine, and no later one.
     Resume(HostId, PauseId),
-    /// Ends a trouble of a disk.
-    EndDiskTrouble(HostId, TroubleId),
-    /// Ends a trouble of a machine's clocks.
-    EndClockTrouble(HostId, ClockTroubleId),
+    /// Ends an impairment of a disk.
+    EndDiskImpairment(HostId, ImpairmentId),
+    /// Ends an impairment of a machine's clocks.
+    EndClockImpairment(HostId, ClockImpairmentId),
     /// Ends a slowness of a machine's processor.
-    EndSlowness(HostId, ProcessorTroubleId),
+    EndSlowness(HostId, ProcessorImpairmentId),
 }
 
 /// Machines and links that can be made to fail.
@@ -111,8 +111,12 @@ pub trait World {
             Later::PutBack(host, image) => self.restore_disk(host, image),
             Later::Reboot(host) => self.reboot(host),
             Later::Resume(host, pause) => self.end_pause(host, pause),
-            Later::EndDiskTrouble(host, trouble) => self.end_disk_trouble(host, trouble),
-            Later::EndClockTrouble(host, trouble) => self.end_clock_trouble(host, trouble),
+            Later::EndDiskImpairment(host, impairment) => {
+                self.end_disk_impairment(host, impairment)
+            }
+            Later::EndClockImpairment(host, impairment) => {
+                self.end_clock_impairment(host, impairment)
+            }
             Later::EndSlowness(host, slowness) => self.end_slowness(host, slowness),
         }
     }
@@ -158,17 +162,17 @@ pub trait World {
         Outcome::Unsupported
     }
 
-    /// Begins a trouble of a running machine's disk. Those that there are go on.
-    fn begin_disk_trouble(
+    /// Begins an impairment of a running machine's disk. Those that there are go on.
+    fn begin_disk_impairment(
         &mut self,
         _host: HostId,
-        _trouble: Trouble,
-    ) -> (Outcome, Option<TroubleId>) {
+        _impairment: Impairment,
+    ) -> (Outcome, Option<ImpairmentId>) {
         (Outcome::Unsupported, None)
     }
 
-    /// Ends one trouble of a disk, and no other. Nothing happens if a heal has ended it before.
-    fn end_disk_trouble(&mut self, _host: HostId, _trouble: TroubleId) -> Outcome {
+    /// Ends one impairment of a disk, and no other. Nothing happens if a heal has ended it before.
+    fn end_disk_impairment(&mut self, _host: HostId, _impairment: ImpairmentId) -> Outcome {
         Outcome::Unsupported
     }
 
@@ -213,18 +217,18 @@ pub trait World {
     /// invariants do not hold the node to its promises.
     fn doubt(&mut self, _host: HostId) {}
 
-    /// Begins a trouble of a machine's clocks. Those that there are go on.
-    fn begin_clock_trouble(
+    /// Begins an impairment of a machine's clocks. Those that there are go on.
+    fn begin_clock_impairment(
         &mut self,
         _host: HostId,
-        _trouble: ClockTrouble,
-    ) -> (Outcome, Option<ClockTroubleId>) {
+        _impairment: ClockImpairment,
+    ) -> (Outcome, Option<ClockImpairmentId>) {
         (Outcome::Unsupported, None)
     }
 
-    /// Ends one trouble of a machine's clocks, and no other. Nothing happens if a heal has ended it
+    /// Ends one impairment of a machine's clocks, and no other. Nothing happens if a heal has ended it
     /// before.
-    fn end_clock_trouble(&mut self, _host: HostId, _trouble: ClockTroubleId) -> Outcome {
+    fn end_clock_impairment(&mut self, _host: HostId, _impairment: ClockImpairmentId) -> Outcome {
         Outcome::Unsupported
     }
 
@@ -234,13 +238,13 @@ pub trait World {
         &mut self,
         _host: HostId,
         _longest: Duration,
-    ) -> (Outcome, Option<ProcessorTroubleId>) {
+    ) -> (Outcome, Option<ProcessorImpairmentId>) {
         (Outcome::Unsupported, None)
     }
 
     /// Ends one slowness of a processor, and no other. Nothing happens if a heal has ended it
     /// before.
-    fn end_slowness(&mut self, _host: HostId, _slowness: ProcessorTroubleId) -> Outcome {
+    fn end_slowness(&mut self, _host: HostId, _slowness: ProcessorImpairmentId) -> Outcome {
         Outcome::Unsupported
     }
 }

@@ -33,8 +33,8 @@ over_both_engines![
     first_start_that_loses_its_power_begins_anew,
     cluster_is_not_founded_in_1970,
     three_nodes_survive_a_failure_soon,
-    leader_whose_disk_stands_still_is_replaced,
-    follower_whose_disk_stands_still_acknowledges_no_snapshot,
+    leader_whose_disk_stalls_is_replaced,
+    follower_whose_disk_stalls_acknowledges_no_snapshot,
 ];
 
 /// The certificates of such a cluster would have expired before the first client comes.
@@ -61,21 +61,17 @@ fn three_nodes_survive_a_failure_soon<E: Engine>() {
     });
 }
 
-/// A leader answers a write only after its own disk has it. Memory cards stand still for seconds.
-fn leader_whose_disk_stands_still_is_replaced<E: Engine>() {
+/// A leader answers a write only after its own disk has it. Memory cards stall for seconds.
+fn leader_whose_disk_stalls_is_replaced<E: Engine>() {
     in_cluster::<E, _>(Seed::new(21), Options::none(3), Keep::Last(60), |cluster| {
         let leader = cluster.leader().expect("a cluster that was formed has one");
         let other = 1 + leader % 3;
         let _ = cluster.world().stall_disk(HostId::new(leader), secs(30));
         // This write meets the stall. Its client gives up.
-        let patience = Duration::from_millis(500);
-        assert!(
-            cluster
-                .put_patiently(other, "key", "first", patience)
-                .is_err()
-        );
+        let timeout = Duration::from_millis(500);
+        assert!(cluster.put_within(other, "key", "first", timeout).is_err());
         cluster.advance(secs(4));
-        let written = cluster.put_patiently(other, "key", "second", patience);
+        let written = cluster.put_within(other, "key", "second", timeout);
         written.unwrap_or_else(|error| panic!("{error:?}\n{}", cluster.describe()));
         cluster.advance(secs(30));
         cluster.converge(secs(30)).expect("the disk works again");
@@ -353,7 +349,7 @@ fn write_without_a_quorum_is_unknown_and_write_without_a_leader_is_refused<E: En
 
 /// The leader purges entries that the follower has in memory only, and sends a snapshot of them.
 /// If the follower acknowledged it, it would take its disk for an older image after the crash.
-fn follower_whose_disk_stands_still_acknowledges_no_snapshot<E: Engine>() {
+fn follower_whose_disk_stalls_acknowledges_no_snapshot<E: Engine>() {
     // The leader has to repeat its append between its snapshot and its purge. That depends on the
     // pace of the writes.
     for pause in [0, 2, 5, 10, 20, 50] {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate::runtime::contract;
 use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::{World, simulate};
@@ -15,7 +14,7 @@ use quorate_sim::world::{World, simulate};
 over_both_engines![runtime_keeps_the_contract];
 
 fn runtime_keeps_the_contract<E: Engine>() {
-    for (name, case) in contract::suite::<SimulatedRuntime<E>>() {
+    for (name, case) in contract::suite() {
         println!("contract: {name}");
         simulate::<E, _>(Seed::new(1), Keep::Last(50), |world| {
             let host = HostId::new(1);

@@ -23,7 +23,7 @@ over_both_engines![
 fn run_does_not_depend_on_real_time<E: Engine>() {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the host's time goes on while the world stands still"
+        reason = "the host's time goes on while the world stalls"
     )]
     let sleep = || std::thread::sleep(secs(3));
     let run = |seed| swarm::<E>(Seed::new(seed), Keep::All, || ());
@@ -120,7 +120,7 @@ fn named_points_strike_and_the_run_repeats<E: Engine>() {
         same(&first, &second).unwrap_or_else(|difference| panic!("{difference}"));
         points.extend(fired);
     }
-    assert!(points.len() >= 4, "only {points:?} made trouble");
+    assert!(points.len() >= 4, "only {points:?} made impairment");
     let (_, fired) = run(Seed::new(4), false);
     assert!(fired.is_empty(), "{fired:?}");
 }

@@ -238,10 +238,7 @@ fn five_nodes_lose_a_failure_domain_and_write_again_within_five_seconds<E: Engin
 fn write_anew<E: Engine>(cluster: &mut Cluster<'_, E>, through: &[u16], value: &str) -> Duration {
     let begun = cluster.world().now();
     for number in through.iter().cycle().take(20) {
-        if cluster
-            .put_patiently(*number, "key", value, secs(2))
-            .is_ok()
-        {
+        if cluster.put_within(*number, "key", value, secs(2)).is_ok() {
             return cluster.world().now() - begun;
         }
         cluster.advance(Duration::from_millis(50));

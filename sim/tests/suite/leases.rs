@@ -1,4 +1,4 @@
-//! Leases under changes of leaders and under leaders that stand still.
+//! Leases under changes of leaders and under leaders that stall.
 
 use std::time::Duration;
 
@@ -9,14 +9,13 @@ use quorate::proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
     StatusRequest,
 };
-use quorate::runtime::Runtime as _;
+use quorate::runtime;
 use quorate::transport::Channel;
 use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::disk::DiskSpeed;
 use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
 use quorate_sim::options::Options;
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::World;
@@ -27,15 +26,15 @@ over_both_engines![
     lease_ends_though_leaders_change,
     short_lease_ends_though_no_leader_lasts_as_long,
     lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_time,
-    lease_is_renewed_through_a_node_whose_disk_stands_still,
+    lease_is_renewed_through_a_node_whose_disk_stalls,
     renewal_after_a_checkpoint_counts_for_the_next_leader,
     lease_outlives_a_suspended_machine,
-    lease_is_renewed_though_the_disk_stands_still,
+    lease_is_renewed_though_the_disk_stalls,
     lease_is_renewed_over_slow_disks,
     revocation_that_is_refused_is_repeated_seldom,
 ];
 
-type Leases<E> = LeaseClient<Channel<SimulatedRuntime<E>>>;
+type Leases = LeaseClient<Channel>;
 
 /// The only lease of these stories.
 const ID: i64 = 7;
@@ -44,7 +43,7 @@ const ID: i64 = 7;
 fn ask<E: Engine, T: Send + 'static, F>(
     cluster: &mut Cluster<'_, E>,
     number: u16,
-    call: impl FnOnce(Leases<E>) -> F,
+    call: impl FnOnce(Leases) -> F,
 ) -> Option<T>
 where
     F: Future<Output = Result<T, tonic::Status>> + Send + 'static,
@@ -56,7 +55,7 @@ where
 
 fn grant<E: Engine>(cluster: &mut Cluster<'_, E>, ttl: i64) {
     let request = LeaseGrantRequest { id: ID, ttl };
-    let granted = ask(cluster, 1, |mut leases: Leases<E>| async move {
+    let granted = ask(cluster, 1, |mut leases: Leases| async move {
         leases.lease_grant(request).await
     });
     assert!(granted.is_some(), "it is granted");
@@ -64,7 +63,7 @@ fn grant<E: Engine>(cluster: &mut Cluster<'_, E>, ttl: i64) {
 
 /// Renews the lease and returns its time to live; 0 if it is gone.
 fn renew<E: Engine>(cluster: &mut Cluster<'_, E>) -> Option<i64> {
-    ask(cluster, 1, |mut leases: Leases<E>| async move {
+    ask(cluster, 1, |mut leases: Leases| async move {
         let request = LeaseKeepAliveRequest { id: ID };
         let requests = futures_util::stream::iter([request]);
         let mut answers = leases.lease_keep_alive(requests).await?.into_inner();
@@ -78,7 +77,7 @@ fn is_alive<E: Engine>(cluster: &mut Cluster<'_, E>) -> bool {
         id: ID,
         keys: false,
     };
-    let left = ask(cluster, 1, |mut leases: Leases<E>| async move {
+    let left = ask(cluster, 1, |mut leases: Leases| async move {
         leases.lease_time_to_live(request).await
     });
     left.expect("it answers").into_inner().ttl >= 0
@@ -87,8 +86,7 @@ fn is_alive<E: Engine>(cluster: &mut Cluster<'_, E>) -> bool {
 /// The index of the last log entry.
 fn log_end<E: Engine>(cluster: &mut Cluster<'_, E>) -> u64 {
     let host = HostId::new(1);
-    let mut maintenance =
-        MaintenanceClient::new(client_channel::<SimulatedRuntime<E>>(host, secs(10)));
+    let mut maintenance = MaintenanceClient::new(client_channel(host, secs(10)));
     let asked = async move { maintenance.status(StatusRequest {}).await };
     let status = cluster.world().run(host, secs(20), asked);
     let status = status.and_then(Result::ok).expect("it answers");
@@ -143,7 +141,7 @@ fn lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_tim
     in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
         grant(cluster, 10);
         let (host, id) = (HostId::new(1), ID + 1);
-        let mut leases: Leases<E> = LeaseClient::new(client_channel(host, secs(10)));
+        let mut leases: Leases = LeaseClient::new(client_channel(host, secs(10)));
         let _never_ends = cluster.world().spawn(host, async move {
             let granted = leases.lease_grant(LeaseGrantRequest { id, ttl: 60 }).await;
             granted.expect("it is granted");
@@ -152,7 +150,7 @@ fn lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_tim
                 if let Ok(answers) = leases.lease_keep_alive(requests).await {
                     let _fails_while_leaders_change = answers.into_inner().message().await;
                 }
-                SimulatedRuntime::<E>::sleep(secs(1) / 5).await;
+                runtime::sleep(secs(1) / 5).await;
             }
         });
         for tenure in 1..=15 {
@@ -165,13 +163,13 @@ fn lease_ends_though_leaders_last_two_seconds_and_another_is_renewed_all_the_tim
 }
 
 /// The client knows one node only. That node leads in the first round, and follows in the second.
-fn lease_is_renewed_through_a_node_whose_disk_stands_still<E: Engine>() {
+fn lease_is_renewed_through_a_node_whose_disk_stalls<E: Engine>() {
     in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
         grant(cluster, 10);
         for leads in [true, false] {
             assert_eq!(cluster.leader() == Some(1), leads);
             let _ = cluster.world().stall_disk(HostId::new(1), secs(30));
-            let _ = cluster.put_patiently(2, "key", "value", secs(1));
+            let _ = cluster.put_within(2, "key", "value", secs(1));
             for round in 0..12 {
                 assert_eq!(renew(cluster), Some(10), "leads: {leads}, round {round}");
                 cluster.advance(secs(3));
@@ -213,7 +211,7 @@ fn lease_outlives_a_suspended_machine<E: Engine>() {
 }
 
 /// Either the client is able to renew the lease meanwhile, or the time does not count.
-fn lease_is_renewed_though_the_disk_stands_still<E: Engine>() {
+fn lease_is_renewed_though_the_disk_stalls<E: Engine>() {
     in_cluster::<E, _>(Seed::new(4), Options::none(1), Keep::Last(60), |cluster| {
         grant(cluster, 10);
         let _ = cluster.world().stall_disk(HostId::new(1), secs(30));
@@ -252,8 +250,7 @@ fn revocation_that_is_refused_is_repeated_seldom<E: Engine>() {
     in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
         grant(cluster, 2);
         let host = HostId::new(1);
-        let mut maintenance =
-            MaintenanceClient::new(client_channel::<SimulatedRuntime<E>>(host, secs(10)));
+        let mut maintenance = MaintenanceClient::new(client_channel(host, secs(10)));
         let corrupt = AlarmRequest {
             action: AlarmAction::Activate.into(),
             member_id: 1,

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate::runtime::{Listener, Runtime, Stream};
+use quorate::runtime::{self, Stream};
 use quorate_sim::disk::{CrashMode, Rate};
 use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
 use quorate_sim::net::{Effect, Rule, groups};
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::{Answer, Later, SimulatedTime, SimulatedWorld, World, simulate};
@@ -50,9 +49,7 @@ over_both_engines![
 fn tell<E: Engine>(story: fn(&mut dyn Told)) {
     simulate::<E, _>(Seed::new(7), Keep::Last(100), |world| {
         for host in [ONE, TWO] {
-            let process = move || -> quorate_sim::engine::MachineTask {
-                Box::pin(echo::<SimulatedRuntime<E>>(host))
-            };
+            let process = move || -> quorate_sim::engine::MachineTask { Box::pin(echo(host)) };
             world.plug(host, Arc::new(process));
             world.start(host);
         }
@@ -66,13 +63,13 @@ fn tell<E: Engine>(story: fn(&mut dyn Told)) {
     });
 }
 
-async fn echo<R: Runtime>(host: HostId) {
-    let listener = R::listen(&format!("{}:7000", host.ip()))
+async fn echo(host: HostId) {
+    let listener = runtime::listen(&format!("{}:7000", host.ip()))
         .await
         .expect("a free port");
     loop {
         let (mut stream, _from) = listener.accept().await.expect("a connection");
-        let _task = R::spawn(async move {
+        let _task = runtime::spawn(async move {
             let mut buffer = [0; 4096];
             while let Ok(length) = stream.read(&mut buffer).await {
                 if length == 0 || stream.write_all(&buffer[..length]).await.is_err() {
@@ -96,12 +93,12 @@ enum Step {
 
 type Times = Vec<(Duration, Result<(), io::ErrorKind>)>;
 
-async fn client<R: Runtime>(steps: Vec<Step>, done: Arc<std::sync::Mutex<Times>>) {
+async fn client(steps: Vec<Step>, done: Arc<std::sync::Mutex<Times>>) {
     let mut stream = None;
     for step in steps {
-        let outcome = perform::<R>(step, &mut stream).await;
+        let outcome = perform(step, &mut stream).await;
         done.lock().unwrap().push((
-            R::now().since_start(),
+            runtime::now().since_start(),
             outcome.map_err(|error| error.kind()),
         ));
     }
@@ -109,14 +106,14 @@ async fn client<R: Runtime>(steps: Vec<Step>, done: Arc<std::sync::Mutex<Times>>
     std::future::pending::<()>().await;
 }
 
-async fn perform<R: Runtime>(step: Step, stream: &mut Option<R::Stream>) -> io::Result<()> {
+async fn perform(step: Step, stream: &mut Option<Box<dyn Stream>>) -> io::Result<()> {
     match (step, stream) {
         (Step::Connect, stream) => {
-            *stream = Some(R::connect(&format!("{}:7000", TWO.ip())).await?);
+            *stream = Some(runtime::connect(&format!("{}:7000", TWO.ip())).await?);
             Ok(())
         }
         (Step::Sleep(duration), _) => {
-            R::sleep(duration).await;
+            runtime::sleep(duration).await;
             Ok(())
         }
         (step, Some(stream)) => on_stream(step, stream).await,
@@ -181,10 +178,7 @@ trait Told: World + SimulatedTime {
 impl<E: Engine> Told for SimulatedWorld<E> {
     fn client(&mut self, steps: &[Step]) -> Client {
         let done = Arc::default();
-        let _forever = self.spawn(
-            ONE,
-            client::<SimulatedRuntime<E>>(steps.to_vec(), Arc::clone(&done)),
-        );
+        let _forever = self.spawn(ONE, client(steps.to_vec(), Arc::clone(&done)));
         Client(done)
     }
 
@@ -206,7 +200,7 @@ impl<E: Engine> Told for SimulatedWorld<E> {
         let counted = Arc::clone(&count);
         let _forever = self.spawn(host, async move {
             loop {
-                <SimulatedRuntime<E> as Runtime>::sleep(every).await;
+                runtime::sleep(every).await;
                 counted.fetch_add(1, Ordering::SeqCst);
             }
         });
@@ -214,16 +208,16 @@ impl<E: Engine> Told for SimulatedWorld<E> {
     }
 
     fn write_files(&mut self, host: HostId) -> Answer<()> {
-        use quorate::runtime::{Access, Disk};
+        use quorate::runtime::Access;
         self.spawn(host, async move {
-            let disk = <SimulatedRuntime<E> as Runtime>::disk();
+            let disk = runtime::disk();
             for number in 0.. {
                 let written = disk.write(
                     "file".as_ref(),
                     format!("{number}").as_bytes(),
                     Access::Public,
                 );
-                <SimulatedRuntime<E> as Runtime>::sleep(millis(1)).await;
+                runtime::sleep(millis(1)).await;
                 if written.is_err() {
                     return;
                 }

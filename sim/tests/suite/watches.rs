@@ -15,7 +15,6 @@ use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
 use quorate_sim::net::{Rule, groups};
 use quorate_sim::options::Options;
-use quorate_sim::runtime::SimulatedRuntime;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::World;
@@ -64,7 +63,7 @@ fn watch<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, wants: Wants) -> 
             let required = "true".parse().expect("the word is ASCII");
             request.metadata_mut().insert("hasleader", required);
         }
-        let channel = client_channel::<SimulatedRuntime<E>>(host, secs(3));
+        let channel = client_channel(host, secs(3));
         let answers = WatchClient::new(channel).watch(request).await;
         let mut answers = answers.expect("the node is up").into_inner();
         while let Some(answer) = answers.next().await {
@@ -190,7 +189,7 @@ fn watcher_of_a_follower_hears_of_a_write_at_once<E: Engine>() {
 fn readiness<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16) -> u16 {
     let host = HostId::new(number);
     let request = http::Request::get("/readyz").body(tonic::body::Body::empty());
-    let mut channel = client_channel::<SimulatedRuntime<E>>(host, secs(20));
+    let mut channel = client_channel(host, secs(20));
     let asked = channel.call(request.expect("the path is valid"));
     let asked = async { asked.await.expect("the node is up").status().as_u16() };
     cluster

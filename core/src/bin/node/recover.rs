@@ -4,9 +4,10 @@ use crate::admin::commands::{Target, span};
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 use clap::Args;
-use quorate::node::recover::{Extent, Heard, OtherMember, Patient, RecoverError, Survivor, judge};
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::node::recover::{
+    Extent, Heard, OtherMember, RecoverError, StoppedNode, Survivor, judge,
+};
+use quorate::runtime;
 use quorate::storage::data_dir::Directory;
 use quorate::storage::file_names::RECOVERY;
 use std::fs;
@@ -68,15 +69,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         .build();
     let runtime = runtime.context(Exit::Failed, "starting the runtime")?;
     runtime.block_on(async {
-        let directory = Directory::new(TokioRuntime::disk(), data_dir.clone());
-        let patient = Patient::<TokioRuntime>::examine(directory, arguments.name.as_deref());
-        let mut patient = patient.map_err(refusal)?;
-        let heard = patient.ask_others().await.map_err(refusal)?;
-        show(patient.survivor(), &heard, &arguments.other, data_dir);
-        let now = patient.check_clock().map_err(refusal)?;
+        let directory = Directory::new(runtime::disk(), data_dir.clone());
+        let stopped = StoppedNode::examine(directory, arguments.name.as_deref());
+        let mut stopped = stopped.map_err(refusal)?;
+        let heard = stopped.ask_others().await.map_err(refusal)?;
+        show(stopped.survivor(), &heard, &arguments.other, data_dir);
+        let now = stopped.check_clock().map_err(refusal)?;
         let others = arguments.other.iter();
         let others: Vec<_> = others.map(|other| (other.name.clone(), other.extent)).collect();
-        judge(patient.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
+        judge(stopped.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
         if !arguments.yes {
             say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
             say!("Nothing was changed. To recover with this copy, run the same command with --yes.");
@@ -88,7 +89,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             let kept = keep_copy(data_dir).context(Exit::DataDirectory, "keeping a copy")?;
             say!("\nA copy of the old directory is in {}.", kept.display());
         }
-        let recovered = patient.recover().map_err(refusal)?;
+        let recovered = stopped.recover().map_err(refusal)?;
         say!(
             "This node is the only member of epoch {}; the revision is {}.",
             recovered.epoch, recovered.revision

@@ -9,7 +9,6 @@ use clap::Args;
 use quorate::bbolt::FileError;
 use quorate::etcd_file::{Import, ImportError, Sealing, Summary};
 use quorate::node::restore::{RestoreError, restore};
-use quorate::runtime::tokio::TokioRuntime;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -55,7 +54,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         Failure::new(Exit::Failed, format!("{shown}: {error}. {}", advice(error)))
     };
     let mut import = Import::open(source, sealing).map_err(|error| unusable(&error))?;
-    let restored = restore::<TokioRuntime>(&config.node, &mut import);
+    let restored = restore(&config.node, &mut import);
     let restored = restored.map_err(|error| match &error {
         RestoreError::File(error) => unusable(error),
         RestoreError::Inhabited { .. } | RestoreError::Complete { .. } | RestoreError::Node(_) => {

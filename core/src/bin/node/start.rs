@@ -15,7 +15,6 @@ use quorate::node::config::NodeConfig;
 use quorate::node::{self, CLIENT_SCANS, Node, NodeError, Wipe};
 use quorate::proto::join::RoleWanted;
 use quorate::raft::stores::StartError;
-use quorate::runtime::tokio::TokioRuntime;
 use quorate::storage::data_dir::{Beginning, DirectoryError};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,7 +80,7 @@ pub(crate) struct JoinArguments {
     wipe: bool,
     /// How long to keep trying: a number with s, m, h or d behind it.
     #[arg(long, default_value = "60s", value_parser = span)]
-    patience: Duration,
+    timeout: Duration,
     #[command(flatten)]
     file: ConfigFile,
     #[command(flatten)]
@@ -156,7 +155,7 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
             "Contacting cluster at {}",
             members.collect::<Vec<_>>().join(", ")
         );
-        let joined = node::join::<TokioRuntime>(&config, line, role, wipe, arguments.patience);
+        let joined = node::join(&config, line, role, wipe, arguments.timeout);
         let identity = joined.await?;
         say!(
             "Joined cluster {} as node {}.",
@@ -194,7 +193,7 @@ fn worker_threads() -> usize {
 
 fn run<F>(mut config: Config, begin: F) -> Result<(), Failure>
 where
-    F: AsyncFnOnce(NodeConfig) -> Result<Node<TokioRuntime>, NodeError>,
+    F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
     log::begin(config.log);
     let connections = &mut config.node.max_client_connections;

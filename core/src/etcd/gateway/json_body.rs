@@ -1,6 +1,5 @@
 //! The body of a JSON request: one object, or a stream of them, each of which becomes a message.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -13,14 +12,14 @@ use super::from_json::encode;
 use crate::etcd::BOUNDS;
 use crate::etcd_error::EtcdError;
 use crate::proto::schema::{MessageType, Method, Shape};
-use crate::runtime::{Instant, Runtime, timeout};
+use crate::runtime::{self, Instant};
 use crate::transport::{CLIENT_MESSAGE_BYTES, RequestBody};
 
 /// The largest object. base64 writes three bytes as four, and names and numbers are short.
 const OBJECT_BYTES: usize = CLIENT_MESSAGE_BYTES / 3 * 4 + 64 * 1024;
 
 /// The objects of a request, as framed messages.
-pub(super) struct Objects<R> {
+pub(super) struct Objects {
     body: RequestBody,
     kind: &'static MessageType,
     is_stream: bool,
@@ -34,10 +33,9 @@ pub(super) struct Objects<R> {
     /// Messages so far.
     count: usize,
     has_ended: bool,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<R: Runtime> Objects<R> {
+impl Objects {
     pub(super) fn new(body: RequestBody, method: &Method, room: Arc<Semaphore>) -> Self {
         Self {
             body,
@@ -50,7 +48,6 @@ impl<R: Runtime> Objects<R> {
             due: None,
             count: 0,
             has_ended: false,
-            runtime: PhantomData,
         }
     }
 
@@ -100,8 +97,10 @@ impl<R: Runtime> Objects<R> {
             self.due = None;
             self.body.frame().await
         } else {
-            let due = *self.due.get_or_insert_with(|| R::now() + BOUNDS.receive);
-            let arriving = timeout::<R, _>(due - R::now(), self.body.frame()).await;
+            let due = *self
+                .due
+                .get_or_insert_with(|| runtime::now() + BOUNDS.receive);
+            let arriving = runtime::timeout(due - runtime::now(), self.body.frame()).await;
             arriving.map_err(|_elapsed| {
                 Status::deadline_exceeded("the JSON object did not arrive in time")
             })?
@@ -207,13 +206,12 @@ mod tests {
 
     use super::*;
     use crate::proto::schema::METHODS;
-    use crate::runtime::tokio::TokioRuntime;
 
     /// The objects of a watch whose client sends each part a minute after the one before, and then
     /// nothing any more.
-    fn sent_slowly(parts: &'static [&'static str]) -> Objects<TokioRuntime> {
+    fn sent_slowly(parts: &'static [&'static str]) -> Objects {
         let frames = futures_util::stream::unfold(parts.iter(), async |mut parts| {
-            TokioRuntime::sleep(Duration::from_secs(60)).await;
+            runtime::sleep(Duration::from_secs(60)).await;
             let Some(part) = parts.next() else {
                 return std::future::pending().await;
             };

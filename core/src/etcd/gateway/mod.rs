@@ -30,7 +30,6 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use crate::proto::schema::{METHODS, Method, Shape};
-use crate::runtime::Runtime;
 use crate::transport::{Body, FORWARDED_USER, Request, RequestBody};
 use json_body::Objects;
 use to_json::JsonText;
@@ -69,10 +68,7 @@ impl Gateway {
     ///
     /// # Errors
     /// When there is no such path, or the request is no POST.
-    pub(super) fn request<R: Runtime>(
-        &self,
-        request: Request,
-    ) -> Result<(Request, &'static Method), Status> {
+    pub(super) fn request(&self, request: Request) -> Result<(Request, &'static Method), Status> {
         let path = routes::grpc_path(request.uri().path());
         let method = path.and_then(|path| Some(&METHODS[Method::find(path)?]));
         let method = method.ok_or_else(|| Status::not_found("Not Found"))?;
@@ -83,7 +79,7 @@ impl Gateway {
         head.uri = Uri::from_static(method.path);
         head.version = Version::HTTP_2;
         head.headers = metadata(&head.headers);
-        let objects = Objects::<R>::new(body, method, Arc::clone(&self.room));
+        let objects = Objects::new(body, method, Arc::clone(&self.room));
         let frames = futures_util::stream::try_unfold(objects, async |mut objects| {
             let message = objects.next().await?;
             Ok::<_, Status>(message.map(|message| (Frame::data(message), objects)))

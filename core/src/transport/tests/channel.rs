@@ -1,5 +1,6 @@
 //! The client half against slow, silent, closed and returning peers.
 
+use crate::runtime;
 use std::io;
 
 use tonic::Code;
@@ -43,7 +44,7 @@ async fn channel_finds_a_peer_that_comes_back() {
     echo(&channel, b"between").await.unwrap_err();
     let _again = TestServer::start_at(&server.address, options()).await;
     while echo(&channel, b"after").await.is_err() {
-        R::sleep(Duration::from_millis(1)).await;
+        runtime::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -59,15 +60,15 @@ impl Dial for SilentFirst {
     async fn dial(&self) -> io::Result<tokio::io::DuplexStream> {
         let (ours, mut theirs) = tokio::io::duplex(64 * 1024);
         if self.dials.fetch_add(1, Ordering::SeqCst) == 0 {
-            drop(R::spawn(async move {
+            drop(runtime::spawn(async move {
                 // Keeps the other end open and sends nothing.
                 let _held = theirs;
                 std::future::pending::<()>().await;
             }));
             return Ok(ours);
         }
-        let mut server = R::connect(&self.address).await?;
-        drop(R::spawn(async move {
+        let mut server = runtime::connect(&self.address).await?;
+        drop(runtime::spawn(async move {
             tokio::io::copy_bidirectional(&mut theirs, &mut server).await
         }));
         Ok(ours)
@@ -81,18 +82,18 @@ async fn silent_peer_costs_a_deadline_and_then_a_new_connection() {
         address: server.address.clone(),
         dials: AtomicUsize::new(0),
     };
-    let impatient = ChannelOptions {
+    let short_timeouts = ChannelOptions {
         call_timeout: Duration::from_millis(50),
         keepalive_interval: Duration::from_millis(100),
         keepalive_timeout: Duration::from_millis(100),
         ..channel_options()
     };
-    let channel = Channel::<R>::new(dial, impatient);
+    let channel = Channel::new(dial, short_timeouts);
     let status = echo(&channel, b"value").await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert!(!was_not_sent(&status), "its outcome is unknown");
     while echo(&channel, b"value").await.is_err() {
-        R::sleep(Duration::from_millis(1)).await;
+        runtime::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -109,11 +110,11 @@ impl Dial for Nowhere {
 
 #[tokio::test]
 async fn dial_that_never_ends_is_given_up() {
-    let impatient = ChannelOptions {
+    let short_timeouts = ChannelOptions {
         connect_timeout: Duration::from_millis(20),
         ..channel_options()
     };
-    let channel = Channel::<R>::new(Nowhere, impatient);
+    let channel = Channel::new(Nowhere, short_timeouts);
     let status = echo(&channel, b"value").await.unwrap_err();
     assert!(was_not_sent(&status), "{status:?}");
     let mut brief = request(ECHO, framed(&put(b"value")));
@@ -175,17 +176,17 @@ async fn generated_clients_and_servers_work_over_it() {
         }
     }
 
-    let listener = R::listen("127.0.0.1:0").await.unwrap();
+    let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
     let services = Arc::new(Services::new().and(ClusterServer::new(Members)));
-    let serving = R::spawn(serve::<R, _, _>(
+    let serving = runtime::spawn(serve(
         listener,
         Plain,
         services,
         options(),
         std::future::pending(),
     ));
-    let channel = Channel::<R>::new(PlainDial::<R>::new(address), channel_options());
+    let channel = Channel::new(PlainDial::new(address), channel_options());
     let mut client = ClusterClient::new(channel.clone());
     let list = client
         .member_list(MemberListRequest::default())

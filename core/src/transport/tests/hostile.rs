@@ -1,5 +1,6 @@
 //! Hostile requests and connections.
 
+use crate::runtime::{self, Stream, Task};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
@@ -77,11 +78,11 @@ async fn large_messages_wait_for_one_another_and_all_are_answered() {
 /// A call whose message arrives in the parts that the test sends.
 struct Slow {
     body: tokio::sync::mpsc::Sender<Result<http_body::Frame<Bytes>, Status>>,
-    answer: <R as Runtime>::Task<Result<Bytes, Status>>,
+    answer: Task<Result<Bytes, Status>>,
 }
 
 impl Slow {
-    fn start(channel: &Channel<R>) -> Self {
+    fn start(channel: &Channel) -> Self {
         let (body, frames) = tokio::sync::mpsc::channel(8);
         let frames = tokio_stream::wrappers::ReceiverStream::new(frames);
         let request = http::Request::post(ECHO)
@@ -113,7 +114,7 @@ const UNHURRIED: Bounds = Bounds {
 
 /// A pause in which nothing must happen.
 async fn a_moment() {
-    R::sleep(Duration::from_millis(100)).await;
+    runtime::sleep(Duration::from_millis(100)).await;
 }
 
 #[tokio::test]
@@ -187,7 +188,7 @@ async fn messages_that_together_fill_the_budget_go_on_one_after_another() {
 #[tokio::test]
 async fn message_without_room_is_refused_and_what_others_hold_comes_back() {
     let hasty = Bounds {
-        patience: Duration::from_millis(200),
+        timeout: Duration::from_millis(200),
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(hasty).await;
@@ -215,7 +216,7 @@ async fn message_without_room_is_refused_and_what_others_hold_comes_back() {
 #[tokio::test]
 async fn message_without_room_is_refused_while_others_are_answered() {
     let hasty = Bounds {
-        patience: Duration::from_millis(200),
+        timeout: Duration::from_millis(200),
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(hasty).await;
@@ -243,7 +244,7 @@ async fn message_without_room_is_refused_while_others_are_answered() {
 async fn one_connection_leaves_room_for_the_others() {
     let shared = Bounds {
         connection: 100_000,
-        patience: Duration::from_millis(200),
+        timeout: Duration::from_millis(200),
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(shared).await;
@@ -276,16 +277,15 @@ async fn ask_and_not_read(
     value: &[u8],
 ) -> (
     http::Response<hyper::body::Incoming>,
-    <R as Runtime>::Task<hyper::Result<()>>,
+    Task<hyper::Result<()>>,
 ) {
-    let stream = R::connect(&server.address).await.unwrap();
-    let (mut sender, connection) =
-        hyper::client::conn::http2::Builder::new(hyper_rt::TaskExecutor::<R>::new())
-            .initial_stream_window_size(1000)
-            .handshake(hyper_util::rt::TokioIo::new(stream))
-            .await
-            .unwrap();
-    let connection = R::spawn(connection);
+    let stream = runtime::connect(&server.address).await.unwrap();
+    let (mut sender, connection) = hyper::client::conn::http2::Builder::new(hyper_rt::TaskExecutor)
+        .initial_stream_window_size(1000)
+        .handshake(hyper_util::rt::TokioIo::new(stream))
+        .await
+        .unwrap();
+    let connection = runtime::spawn(connection);
     let request = http::Request::post(format!("http://test{ECHO}"))
         .body(Full::new(Bytes::from(framed(&put(value)))))
         .unwrap();
@@ -406,7 +406,7 @@ async fn handshake_that_dawdles_is_cut_off() {
     };
     let server = TestServer::start(tight).await;
     for beginning in [&b""[..], b"PRI * HT", b"GET /page HTTP/1.1\r\nHost: x\r\n"] {
-        let mut stream = R::connect(&server.address).await.unwrap();
+        let mut stream = runtime::connect(&server.address).await.unwrap();
         stream.write_all(beginning).await.unwrap();
         let mut rest = Vec::new();
         // Returns only because the server closes.
@@ -427,7 +427,7 @@ async fn whoever_dawdles_longest_makes_room_for_a_handshake() {
     echo(&served, b"value").await.unwrap();
     let mut silent = Vec::new();
     for _ in 0..4 {
-        silent.push(R::connect(&server.address).await.unwrap());
+        silent.push(runtime::connect(&server.address).await.unwrap());
     }
     let other = channel(&server);
     echo(&other, b"value").await.unwrap();
@@ -448,7 +448,7 @@ async fn silent_connections_do_not_keep_clients_out() {
     let server = TestServer::start(tight).await;
     let mut silent = Vec::new();
     for _ in 0..12 {
-        silent.push(R::connect(&server.address).await.unwrap());
+        silent.push(runtime::connect(&server.address).await.unwrap());
     }
     for _ in 0..3 {
         let client = channel(&server);
@@ -459,15 +459,15 @@ async fn silent_connections_do_not_keep_clients_out() {
 /// Fails if `waited_for` takes long. Nothing else may end the wait first.
 async fn in_time<T>(waited_for: impl Future<Output = T>) -> T {
     let bound = Duration::from_secs(20);
-    let waited = crate::runtime::timeout::<R, _>(bound, waited_for).await;
+    let waited = crate::runtime::timeout(bound, waited_for).await;
     waited.expect("it has to happen in time")
 }
 
 /// No protection, and every peer is a stranger.
 struct ForStrangers;
 
-impl Secure<<R as Runtime>::Stream> for ForStrangers {
-    type Stream = <R as Runtime>::Stream;
+impl Secure<Box<dyn Stream>> for ForStrangers {
+    type Stream = Box<dyn Stream>;
     type Peer = ();
 
     async fn accept(&self, stream: Self::Stream) -> std::io::Result<(Self::Stream, ())> {
@@ -490,7 +490,7 @@ async fn strangers_are_few_and_do_not_stay() {
         ..options()
     };
     let server = TestServer::start_with("127.0.0.1:0", ForStrangers, tight).await;
-    let mut first = R::connect(&server.address).await.unwrap();
+    let mut first = runtime::connect(&server.address).await.unwrap();
     first
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await
@@ -505,7 +505,7 @@ async fn strangers_are_few_and_do_not_stay() {
         if echo(&channel(&server), b"value").await.is_ok() {
             return;
         }
-        R::sleep(Duration::from_millis(1)).await;
+        runtime::sleep(Duration::from_millis(1)).await;
     }
     panic!("no room although the stranger has gone");
 }
@@ -517,7 +517,7 @@ async fn connections_beyond_the_cap_wait_for_a_slot() {
         ..options()
     };
     let server = TestServer::start(tight).await;
-    let mut first = R::connect(&server.address).await.unwrap();
+    let mut first = runtime::connect(&server.address).await.unwrap();
     first
         .write_all(b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n")
         .await
@@ -528,7 +528,7 @@ async fn connections_beyond_the_cap_wait_for_a_slot() {
     let second = channel(&server);
     let call = echo(&second, b"value");
     tokio::pin!(call);
-    let early = crate::runtime::timeout::<R, _>(Duration::from_millis(50), &mut call).await;
+    let early = crate::runtime::timeout(Duration::from_millis(50), &mut call).await;
     assert!(early.is_err(), "served beyond the cap: {early:?}");
     drop(first);
     assert_eq!(call.await.unwrap(), "value");
@@ -552,7 +552,7 @@ async fn requests_beyond_the_cap_on_streams_wait_for_one_another() {
     server.gated_calls_begun(1).await;
     let second = echo(&channel, b"second");
     tokio::pin!(second);
-    let early = crate::runtime::timeout::<R, _>(Duration::from_millis(50), &mut second).await;
+    let early = crate::runtime::timeout(Duration::from_millis(50), &mut second).await;
     assert!(early.is_err(), "served beyond the cap: {early:?}");
     server.echo.gate.notify_one();
     assert_eq!(first.await.unwrap().unwrap(), "first");

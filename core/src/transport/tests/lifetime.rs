@@ -1,20 +1,24 @@
 //! The end of calls and connections.
 
+use crate::runtime::{self, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 
 use super::*;
 
 /// A call by a client without deadlines of its own, so that only the server can end it.
-async fn patient_call(address: &str, request: http::Request<tonic::body::Body>) -> http::HeaderMap {
-    let stream = R::connect(address).await.unwrap();
+async fn call_without_deadline(
+    address: &str,
+    request: http::Request<tonic::body::Body>,
+) -> http::HeaderMap {
+    let stream = runtime::connect(address).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http2::handshake(
-        hyper_rt::TaskExecutor::<R>::new(),
+        hyper_rt::TaskExecutor,
         hyper_util::rt::TokioIo::new(stream),
     )
     .await
     .unwrap();
-    drop(R::spawn(connection));
+    drop(runtime::spawn(connection));
     let (mut parts, body) = request.into_parts();
     parts.uri = format!("http://test{}", parts.uri).parse().unwrap();
     let response = sender
@@ -31,7 +35,7 @@ async fn call_ends_when_its_caller_s_time_is_over() {
     gated
         .headers_mut()
         .insert("grpc-timeout", "20m".parse().unwrap());
-    let headers = patient_call(&server.address, gated).await;
+    let headers = call_without_deadline(&server.address, gated).await;
     let status = Status::from_header_map(&headers).unwrap();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert_eq!(status.message(), "etcdserver: context deadline exceeded");
@@ -77,8 +81,8 @@ async fn stop_lets_calls_in_progress_finish_and_takes_no_new_ones() {
     server.gated_calls_begun(1).await;
     server.say_stop();
     // The listener closes as soon as the server stops.
-    while R::connect(&server.address).await.is_ok() {
-        R::sleep(Duration::from_millis(1)).await;
+    while runtime::connect(&server.address).await.is_ok() {
+        runtime::sleep(Duration::from_millis(1)).await;
     }
     server.echo.gate.notify_one();
     assert_eq!(call.await.unwrap().unwrap(), "value");
@@ -114,7 +118,7 @@ async fn idle_connection_is_closed_and_a_busy_one_is_not() {
         ..options()
     };
     let server = TestServer::start(tight).await;
-    let mut idle = R::connect(&server.address).await.unwrap();
+    let mut idle = runtime::connect(&server.address).await.unwrap();
     idle.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
         .await
         .unwrap();
@@ -131,7 +135,7 @@ async fn idle_connection_is_closed_and_a_busy_one_is_not() {
     let call =
         in_background(async move { send(&channel, request(GATED, framed(&put(b"value")))).await });
     server.gated_calls_begun(1).await;
-    R::sleep(Duration::from_millis(100)).await;
+    runtime::sleep(Duration::from_millis(100)).await;
     server.echo.gate.notify_one();
     assert_eq!(call.await.unwrap().unwrap(), "value");
 }
@@ -139,7 +143,7 @@ async fn idle_connection_is_closed_and_a_busy_one_is_not() {
 #[tokio::test]
 async fn http1_gets_pages_where_it_is_served() {
     let server = TestServer::start(options()).await;
-    let mut stream = R::connect(&server.address).await.unwrap();
+    let mut stream = runtime::connect(&server.address).await.unwrap();
     // One byte at a time must not confuse the detection of the protocol.
     for byte in b"GET /page HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n" {
         stream.write_all(&[*byte]).await.unwrap();
@@ -154,7 +158,7 @@ async fn http1_gets_pages_where_it_is_served() {
         ..options()
     };
     let server = TestServer::start(refusing).await;
-    let mut stream = R::connect(&server.address).await.unwrap();
+    let mut stream = runtime::connect(&server.address).await.unwrap();
     stream
         .write_all(b"GET /page HTTP/1.1\r\n\r\n")
         .await
@@ -165,14 +169,14 @@ async fn http1_gets_pages_where_it_is_served() {
 }
 
 /// A client that speaks HTTP/2 in frames and keeps no streams.
-struct Framed(<R as Runtime>::Stream);
+struct Framed(Box<dyn Stream>);
 
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 
 impl Framed {
     async fn connect(server: &TestServer) -> Self {
-        let mut client = Self(R::connect(&server.address).await.unwrap());
+        let mut client = Self(runtime::connect(&server.address).await.unwrap());
         client
             .0
             .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")

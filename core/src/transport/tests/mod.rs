@@ -21,10 +21,7 @@ use tonic::Status;
 use super::*;
 use crate::proto::etcdserverpb::{PutRequest, PutResponse};
 use crate::proto::mvccpb::KeyValue;
-use crate::runtime::tokio::TokioRuntime;
-use crate::runtime::{Listener as _, Runtime, TaskHandle as _};
-
-type R = TokioRuntime;
+use crate::runtime::{self, Task};
 
 const ECHO: &str = "/test.Test/Echo";
 const PANICS: &str = "/test.Test/Panics";
@@ -38,7 +35,7 @@ const BOUNDS: Bounds = Bounds {
     connection: 200_000,
     receive: Duration::from_millis(200),
     answers: 200_000,
-    patience: Duration::from_secs(20),
+    timeout: Duration::from_secs(20),
     stalled: Duration::from_secs(600),
     unread: Duration::from_secs(600),
 };
@@ -69,7 +66,7 @@ impl Echo {
 
 /// Returns to its requests again and again, like a stream that has events to send.
 fn woken(
-    requests: Messages<R, PutRequest>,
+    requests: Messages<PutRequest>,
 ) -> impl Stream<Item = Result<PutResponse, Status>> + Send + 'static {
     futures_util::stream::try_unfold(requests, async |mut requests| {
         loop {
@@ -78,7 +75,7 @@ fn woken(
                 request = requests.next() => {
                     return Ok(request?.map(|_| (PutResponse::default(), requests)));
                 }
-                () = R::sleep(Duration::from_millis(1)) => {}
+                () = runtime::sleep(Duration::from_millis(1)) => {}
             }
         }
     })
@@ -109,13 +106,13 @@ impl<P: Send + Sync + 'static> Handler<P> for Echo {
         match request.uri().path() {
             ECHO => {
                 self.echoing.fetch_add(1, Ordering::SeqCst);
-                grpc::unary::<R, _, _, _>(request, limits, holding, async |put| Ok(echo(put))).await
+                grpc::unary(request, limits, holding, async |put| Ok(echo(put))).await
             }
             GATED => {
                 let _count = CountDrop(Arc::clone(&self.ended));
                 self.begun.fetch_add(1, Ordering::SeqCst);
                 self.gate.notified().await;
-                grpc::unary::<R, _, _, _>(request, limits, holding, async |put| Ok(echo(put))).await
+                grpc::unary(request, limits, holding, async |put| Ok(echo(put))).await
             }
             HELD => {
                 let put = async |put| {
@@ -123,9 +120,9 @@ impl<P: Send + Sync + 'static> Handler<P> for Echo {
                     self.gate.notified().await;
                     Ok(echo(put))
                 };
-                grpc::unary::<R, _, _, _>(request, limits, holding, put).await
+                grpc::unary(request, limits, holding, put).await
             }
-            WOKEN => bidirectional::<R, _, _, _>(request, limits, holding, woken),
+            WOKEN => bidirectional(request, limits, holding, woken),
             PANICS => panic!("a bug in a handler"),
             "/page" => http::Response::new(Body::page("a page")),
             path => unknown(path),
@@ -158,7 +155,7 @@ struct TestServer {
     address: String,
     echo: Arc<Echo>,
     stop: Option<oneshot::Sender<()>>,
-    task: <R as Runtime>::Task<()>,
+    task: Task<()>,
 }
 
 impl TestServer {
@@ -176,7 +173,7 @@ impl TestServer {
 
     async fn start_with(
         address: &str,
-        secure: impl Secure<<R as Runtime>::Stream, Peer = ()>,
+        secure: impl Secure<Box<dyn runtime::Stream>, Peer = ()>,
         options: ServerOptions,
     ) -> Self {
         Self::start_all(address, secure, options, BOUNDS).await
@@ -184,22 +181,22 @@ impl TestServer {
 
     async fn start_all(
         address: &str,
-        secure: impl Secure<<R as Runtime>::Stream, Peer = ()>,
+        secure: impl Secure<Box<dyn runtime::Stream>, Peer = ()>,
         options: ServerOptions,
         bounds: Bounds,
     ) -> Self {
-        let listener = R::listen(address).await.unwrap();
+        let listener = runtime::listen(address).await.unwrap();
         let address = listener.local_address();
         let echo = Echo::new(bounds);
         let (stop, stopped) = oneshot::channel::<()>();
-        let serving = serve::<R, _, _>(listener, secure, Arc::clone(&echo), options, async move {
+        let serving = serve(listener, secure, Arc::clone(&echo), options, async move {
             stopped.await.unwrap_or(());
         });
         Self {
             address,
             echo,
             stop: Some(stop),
-            task: R::spawn(serving),
+            task: runtime::spawn(serving),
         }
     }
 
@@ -229,7 +226,7 @@ impl Drop for TestServer {
 /// Waits until `condition` holds. The test runner's own limit ends an endless wait.
 async fn until(condition: impl Fn() -> bool) {
     while !condition() {
-        R::sleep(Duration::from_millis(1)).await;
+        runtime::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -239,13 +236,13 @@ fn channel_options() -> ChannelOptions {
         call_timeout: Duration::from_secs(30),
         keepalive_interval: Duration::from_secs(60),
         keepalive_timeout: Duration::from_secs(10),
-        rest_min: Duration::from_millis(1),
-        rest_max: Duration::from_millis(10),
+        backoff_min: Duration::from_millis(1),
+        backoff_max: Duration::from_millis(10),
     }
 }
 
-fn channel(server: &TestServer) -> Channel<R> {
-    Channel::new(PlainDial::<R>::new(&server.address), channel_options())
+fn channel(server: &TestServer) -> Channel {
+    Channel::new(PlainDial::new(&server.address), channel_options())
 }
 
 /// A framed message.
@@ -274,7 +271,7 @@ fn request(path: &str, body: impl Into<Bytes>) -> http::Request<tonic::body::Bod
 
 /// Sends a request with exactly these bytes as its body. Returns the echoed value or the status.
 async fn send(
-    channel: &Channel<R>,
+    channel: &Channel,
     request: http::Request<tonic::body::Body>,
 ) -> Result<Bytes, Status> {
     let mut channel = channel.clone();
@@ -295,13 +292,11 @@ async fn send(
     Ok(answer.prev_kv.unwrap_or_default().value)
 }
 
-async fn echo(channel: &Channel<R>, value: &[u8]) -> Result<Bytes, Status> {
+async fn echo(channel: &Channel, value: &[u8]) -> Result<Bytes, Status> {
     send(channel, request(ECHO, framed(&put(value)))).await
 }
 
 /// Runs `future` in a task.
-fn in_background<T: Send + 'static>(
-    future: impl Future<Output = T> + Send + 'static,
-) -> <R as Runtime>::Task<T> {
-    R::spawn(future)
+fn in_background<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    runtime::spawn(future)
 }

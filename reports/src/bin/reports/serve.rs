@@ -18,7 +18,7 @@ use crate::perform::render;
 /// The longest head of a request.
 const HEAD: u64 = 8 << 10;
 /// How long a client may take to send its request or to read the answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// More connections than this are closed.
 const MOST: usize = 32;
 
@@ -51,8 +51,8 @@ pub(crate) fn serve(folder: &Path, port: u16) -> Result<(), Problem> {
 }
 
 fn converse(mut stream: TcpStream, folder: &Path) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let head = head(&stream)?;
     let (status, text) = answer(&head, folder);
     write!(

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::{Launch, Running, SimulatedWorld};
-use crate::clock::{ClockTrouble, ClockTroubleId};
-use crate::disk::{CrashMode, Trouble, TroubleId};
+use crate::clock::{ClockImpairment, ClockImpairmentId};
+use crate::disk::{CrashMode, Impairment, ImpairmentId};
 use crate::engine::{Engine, Scheduler};
 use crate::host::HostId;
 use crate::net::{Rule, RuleId};
 use crate::process::Process;
-use crate::slowness::ProcessorTroubleId;
+use crate::slowness::ProcessorImpairmentId;
 use crate::sync::guard;
 use crate::trace::{Detail, Place};
 use crate::world::{ImageId, Later, Outcome, PauseId, SimulatedTime, World};
@@ -213,26 +213,26 @@ impl<E: Engine> World for SimulatedWorld<E> {
         self.count_connections(forgetful, other, "link-half-open", open)
     }
 
-    fn begin_disk_trouble(
+    fn begin_disk_impairment(
         &mut self,
         host: HostId,
-        trouble: Trouble,
-    ) -> (Outcome, Option<TroubleId>) {
+        impairment: Impairment,
+    ) -> (Outcome, Option<ImpairmentId>) {
         match self.running(host) {
             Ok(machine) => {
-                let begun = machine.disk().begin(trouble);
+                let begun = machine.disk().begin(impairment);
                 (Outcome::Installed, Some(begun))
             }
             Err(outcome) => (outcome, None),
         }
     }
 
-    fn end_disk_trouble(&mut self, host: HostId, trouble: TroubleId) -> Outcome {
+    fn end_disk_impairment(&mut self, host: HostId, impairment: ImpairmentId) -> Outcome {
         match self.plugged(host) {
-            Ok(machine) => machine.disk().end(trouble),
+            Ok(machine) => machine.disk().end(impairment),
             Err(outcome) => return outcome,
         }
-        self.note_end(host, "disk-over", format!("{trouble:?}"));
+        self.note_end(host, "disk-over", format!("{impairment:?}"));
         Outcome::Installed
     }
 
@@ -291,26 +291,26 @@ impl<E: Engine> World for SimulatedWorld<E> {
         self.suspect.insert(host);
     }
 
-    fn begin_clock_trouble(
+    fn begin_clock_impairment(
         &mut self,
         host: HostId,
-        trouble: ClockTrouble,
-    ) -> (Outcome, Option<ClockTroubleId>) {
+        impairment: ClockImpairment,
+    ) -> (Outcome, Option<ClockImpairmentId>) {
         match self.plugged(host) {
             Ok(machine) => {
-                let begun = machine.clock().begin(self.now(), trouble);
+                let begun = machine.clock().begin(self.now(), impairment);
                 (Outcome::Installed, Some(begun))
             }
             Err(outcome) => (outcome, None),
         }
     }
 
-    fn end_clock_trouble(&mut self, host: HostId, trouble: ClockTroubleId) -> Outcome {
+    fn end_clock_impairment(&mut self, host: HostId, impairment: ClockImpairmentId) -> Outcome {
         match self.plugged(host) {
-            Ok(machine) => machine.clock().end(self.now(), trouble),
+            Ok(machine) => machine.clock().end(self.now(), impairment),
             Err(outcome) => return outcome,
         }
-        self.note_end(host, "clock-over", format!("{trouble:?}"));
+        self.note_end(host, "clock-over", format!("{impairment:?}"));
         Outcome::Installed
     }
 
@@ -318,14 +318,14 @@ impl<E: Engine> World for SimulatedWorld<E> {
         &mut self,
         host: HostId,
         longest: Duration,
-    ) -> (Outcome, Option<ProcessorTroubleId>) {
+    ) -> (Outcome, Option<ProcessorImpairmentId>) {
         match self.running(host) {
             Ok(machine) => (Outcome::Installed, Some(machine.slow_down(longest))),
             Err(outcome) => (outcome, None),
         }
     }
 
-    fn end_slowness(&mut self, host: HostId, slowness: ProcessorTroubleId) -> Outcome {
+    fn end_slowness(&mut self, host: HostId, slowness: ProcessorImpairmentId) -> Outcome {
         match self.plugged(host) {
             Ok(machine) => machine.speed_up(slowness),
             Err(outcome) => return outcome,

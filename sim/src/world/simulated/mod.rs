@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::runtime::Runtime;
+use quorate::runtime;
 use tokio::sync::mpsc;
 
 use super::{ImageId, Later, Outcome, SimulatedTime, World};
@@ -97,6 +97,7 @@ pub fn simulate<E: Engine, T: Send>(
     body: impl FnOnce(&mut SimulatedWorld<E>) -> T + Send,
 ) -> T {
     let run = move || {
+        let _entered = runtime::enter(SimulatedRuntime::<E>::INSTANCE);
         seed_sqlite(seed.number());
         let mut world = SimulatedWorld::new(seed, keep);
         let log = world.log.clone();
@@ -394,11 +395,11 @@ impl<E: Engine> SimulatedWorld<E> {
         Outcome::Installed
     }
 
-    /// Writes the end of a fault to the trace. It names the trouble, as the beginning does.
-    fn note_end(&self, host: HostId, kind: &'static str, trouble: String) {
+    /// Writes the end of a fault to the trace. It names the impairment, as the beginning does.
+    fn note_end(&self, host: HostId, kind: &'static str, impairment: String) {
         let place = Place::Host(host);
         self.trace
-            .record(self.now(), place, kind, Detail::Text(trouble));
+            .record(self.now(), place, kind, Detail::Text(impairment));
     }
 
     fn step(&mut self) {
@@ -514,11 +515,11 @@ fn init<E: Engine>(launch: Arc<Mutex<Option<Launch>>>) -> Init {
             if let Some(Launch { process, mut tasks }) = launch {
                 let run = async move {
                     while let Some(task) = tasks.recv().await {
-                        // A dropped handle does not end the task.
-                        let _task = SimulatedRuntime::<E>::spawn(task);
+                        runtime::spawn_detached(task);
                     }
                 };
-                let (first, _control) = ProcessTask::new(process, run, EngineTime::of::<E>());
+                let (first, _control) =
+                    ProcessTask::new(process, Box::pin(run), EngineTime::of::<E>());
                 first.await;
             }
             std::future::pending::<()>().await;

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::proto::admin::admin_client::AdminClient;
-use quorate::runtime::tokio::TokioRuntime;
 use quorate::transport::{Channel, ChannelOptions, Dial};
 use tokio::net::UnixStream;
 use tonic::{Code, Status};
@@ -14,11 +13,11 @@ use super::path::SocketPath;
 use crate::exit::{Context, Exit, Failure};
 
 /// Longer than a node needs for a request that the whole cluster has to commit, removals included.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(60);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Calls a node's admin service.
-pub(crate) type Client = AdminClient<Channel<TokioRuntime>>;
+pub(crate) type Client = AdminClient<Channel>;
 
 /// How long a node that has just started may take until its socket appears.
 const APPEARS_WITHIN: Duration = Duration::from_secs(2);
@@ -41,11 +40,11 @@ pub(crate) async fn connect(data_dir: &Path) -> Result<Client, Failure> {
     };
     let options = ChannelOptions {
         connect_timeout: CONNECT_LIMIT,
-        call_timeout: ANSWER_LIMIT,
+        call_timeout: RESPONSE_LIMIT,
         keepalive_interval: CONNECT_LIMIT,
         keepalive_timeout: CONNECT_LIMIT,
-        rest_min: CONNECT_LIMIT,
-        rest_max: CONNECT_LIMIT,
+        backoff_min: CONNECT_LIMIT,
+        backoff_max: CONNECT_LIMIT,
     };
     Ok(AdminClient::new(Channel::new(SocketDial(path), options)))
 }

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate::proto::admin::ClientCertificateRequest;
-use quorate::runtime::Runtime as _;
-use quorate::runtime::tokio::TokioRuntime;
+use quorate::runtime;
 use quorate::tls::PrivateKey;
 use quorate::tls::pem::{certificate_to_pem, key_to_pem};
 use rustls::pki_types::CertificateDer;
@@ -53,7 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         out,
     } = arguments;
     let mut seed = [0; 32];
-    TokioRuntime::secret(&mut seed);
+    runtime::secret(&mut seed);
     let key = PrivateKey::from_seed(seed);
     let request = ClientCertificateRequest {
         name: name.clone(),

@@ -14,7 +14,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate::node::NodeHandle;
 use quorate::node::admin_service::AdminService;
 use quorate::proto::admin::admin_server::AdminServer;
-use quorate::runtime::tokio::TokioRuntime;
 use quorate::transport::{Connection, Handler, RequestBody, Services};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
@@ -31,7 +30,7 @@ const CONNECTION_LIFE: Duration = Duration::from_secs(120);
 
 /// Serves commands until the process ends. The socket file stays behind, and the next start
 /// replaces it.
-pub(crate) fn serve(data_dir: &Path, node: Arc<NodeHandle<TokioRuntime>>) -> Result<(), Failure> {
+pub(crate) fn serve(data_dir: &Path, node: Arc<NodeHandle>) -> Result<(), Failure> {
     let path = SocketPath::make(data_dir).context(Exit::DataDirectory, "the admin directory")?;
     let listener = listen(&path).context(Exit::DataDirectory, path.shown())?;
     let service =

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 /// The prefix of every key.
 pub(super) const PREFIX: &str = "/demo/";
 /// A client that waited this long asks another node. The outcome of its write stays unknown.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
 /// The pause before the next node is tried. The nodes may be electing a leader.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -84,7 +84,7 @@ impl Writer {
                 ..PutRequest::default()
             };
             let begun = Instant::now();
-            let answer = tokio::time::timeout(ANSWER_LIMIT, kv.put(put)).await;
+            let answer = tokio::time::timeout(RESPONSE_LIMIT, kv.put(put)).await;
             let outcome = match answer {
                 Ok(Ok(_)) => Outcome::Acknowledged,
                 Ok(Err(_)) | Err(_) => Outcome::Unknown,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// How long a cluster may take until it serves. A cold disk is slow.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// How long one question to a node may take. The next question may find a leader.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 /// Written to check that writes work. No load uses this prefix.
 const READY_KEY: &[u8] = b"/ready";
@@ -81,7 +81,7 @@ impl Cluster {
         let channel = Channel::connect(&self.places[0].endpoint()).await.ok()?;
         let mut cluster = ClusterClient::with_origin(channel.clone(), channel.origin());
         let request = cluster.member_list(MemberListRequest { linearizable: true });
-        let answer = tokio::time::timeout(ANSWER_LIMIT, request).await.ok()?;
+        let answer = tokio::time::timeout(RESPONSE_LIMIT, request).await.ok()?;
         let members = answer.ok()?.into_inner().members;
         Some(members.iter().filter(|member| !member.is_learner).count())
     }
@@ -191,7 +191,7 @@ impl Cluster {
             .ok()?;
         let mut maintenance = channel.maintenance();
         let answer = maintenance.status(StatusRequest {});
-        let answer = tokio::time::timeout(ANSWER_LIMIT, answer).await;
+        let answer = tokio::time::timeout(RESPONSE_LIMIT, answer).await;
         Some(answer.ok()?.ok()?.into_inner())
     }
 
@@ -223,6 +223,6 @@ async fn write(endpoint: &Endpoint) -> Option<()> {
         key: READY_KEY.into(),
         ..PutRequest::default()
     };
-    let answer = tokio::time::timeout(ANSWER_LIMIT, async { channel.kv().put(put).await });
+    let answer = tokio::time::timeout(RESPONSE_LIMIT, async { channel.kv().put(put).await });
     answer.await.ok()?.ok().map(drop)
 }

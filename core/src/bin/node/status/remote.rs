@@ -10,7 +10,7 @@ use quorate::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, Sta
 use std::time::Duration;
 
 /// A node that takes longer counts as silent.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) fn ask(endpoints: &[String]) -> Result<Answer, Failure> {
     let parsed = endpoints.iter().map(|typed| Endpoint::parse(typed));
@@ -64,7 +64,7 @@ async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
     let request = cluster.member_list(MemberListRequest {
         linearizable: false,
     });
-    let answer = tokio::time::timeout(ANSWER_LIMIT, request)
+    let answer = tokio::time::timeout(RESPONSE_LIMIT, request)
         .await
         .context(Exit::Unreachable, &what)?;
     Ok(answer
@@ -81,7 +81,7 @@ async fn answer_of(member: &Member) -> Option<StatusResponse> {
             let answer = channel.maintenance().status(StatusRequest {}).await.ok()?;
             Some(answer.into_inner())
         };
-        if let Ok(Some(answer)) = tokio::time::timeout(ANSWER_LIMIT, answer).await {
+        if let Ok(Some(answer)) = tokio::time::timeout(RESPONSE_LIMIT, answer).await {
             return Some(answer);
         }
     }

@@ -22,7 +22,7 @@ use tonic::Streaming;
 const MAX_WATCHERS: usize = 100_000;
 const MAX_PUTS: u64 = 10_000_000;
 /// How long a watcher waits for missing events after the last put.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The watchers and the pace of the puts.
 #[derive(Clone, Copy, Debug)]
@@ -216,7 +216,7 @@ async fn observe(
             biased;
             message = opened.responses.message() => message,
             _ = end.changed(), if puts.is_none() => continue,
-            () = tokio::time::sleep(PATIENCE), if puts.is_some() => break,
+            () = tokio::time::sleep(TIMEOUT), if puts.is_some() => break,
         };
         let events = match message {
             Ok(Some(message)) => message.events,

@@ -1,0 +1,83 @@
+//! What only a simulator uses: fault points and events.
+//!
+//! At a fault point a simulator may delay a task, fail an operation or cut the power. Fault points
+//! stand where the order of events matters and where no fault of a disk or a link would strike by
+//! itself. A name is `buggify/` followed by what has just happened.
+//!
+//! Only the simulators turn on the feature `buggify`. Without it, fault points and events compile
+//! to nothing, names included. `core/tests/buggify.rs` checks that all points use these macros.
+
+use std::any::Any;
+
+use crate::current;
+
+/// Whether [`observe`] does anything. If not, the caller can skip expensive preparations.
+#[inline]
+#[must_use]
+pub fn is_observed() -> bool {
+    cfg!(feature = "buggify") && current().is_observed()
+}
+
+/// Reports an event of the current machine. A simulator checks the event against its invariants.
+#[inline]
+pub fn observe<E: Any>(event: impl FnOnce() -> E) {
+    if is_observed() {
+        current().observe(&event());
+    }
+}
+
+/// The function behind [`fault_point!`](crate::fault_point).
+#[cfg(feature = "buggify")]
+pub async fn pass(point: &'static str) {
+    let delay = current().fault_point(point);
+    if let Some(delay) = delay {
+        delay.await;
+    }
+}
+
+/// The function behind [`fails!`](crate::fails).
+#[cfg(feature = "buggify")]
+#[must_use]
+pub fn is_failing(point: &'static str) -> bool {
+    current().fails(point)
+}
+
+/// A point at which a simulator may delay the task or cut the power.
+#[cfg(feature = "buggify")]
+#[macro_export]
+macro_rules! fault_point {
+    ($point:literal) => {
+        $crate::buggify::pass($point).await
+    };
+}
+/// A point at which a simulator may delay the task or cut the power.
+#[cfg(not(feature = "buggify"))]
+#[macro_export]
+macro_rules! fault_point {
+    ($point:literal) => {};
+}
+
+/// Whether a simulator makes the operation at this point fail.
+#[cfg(feature = "buggify")]
+#[macro_export]
+macro_rules! fails {
+    ($point:literal) => {
+        $crate::buggify::is_failing($point)
+    };
+}
+/// Whether a simulator makes the operation at this point fail.
+#[cfg(not(feature = "buggify"))]
+#[macro_export]
+macro_rules! fails {
+    ($point:literal) => {
+        false
+    };
+}
+
+/// A shipped build compiles only if the points are nothing there, because a constant can neither
+/// wait nor ask a runtime.
+#[cfg(not(feature = "buggify"))]
+const _: () = {
+    fault_point!("buggify/nothing.there");
+    assert!(!fails!("buggify/nothing.there"));
+};

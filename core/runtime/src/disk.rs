@@ -1,0 +1,126 @@
+//! The few files that a node keeps outside SQLite: identity, keys, certificates, the member view.
+//!
+//! All calls block. They are rare and small. SQLite opens the databases itself, through the VFS
+//! that [`Disk::vfs`] names, so that a simulated disk serves both.
+
+use std::fmt::Debug;
+use std::io;
+use std::path::Path;
+
+/// Permissions of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Only its owner may read it (0600): keys.
+    Private,
+    /// Every user may read it (0644): certificates, addresses.
+    Public,
+}
+
+/// The kind of thing at a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// Nothing.
+    Nothing,
+    /// A file.
+    File,
+    /// A directory without entries.
+    EmptyDirectory,
+    /// A directory with entries.
+    Directory,
+}
+
+/// An exclusive lock on a file, which is held until it is dropped or the process ends.
+pub type Lock = Box<dyn Send + Sync>;
+
+/// The disk of a machine.
+pub trait Disk: Debug + Send + Sync + 'static {
+    /// Name of the SQLite VFS for this disk; `None` means that of the operating system.
+    fn vfs(&self) -> Option<String>;
+
+    /// Looks at `path`.
+    ///
+    /// # Errors
+    /// When the path cannot be looked at.
+    fn find(&self, path: &Path) -> io::Result<Found>;
+
+    /// The content of a file; `None` when it does not exist.
+    ///
+    /// # Errors
+    /// When the file exists and cannot be read.
+    fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>>;
+
+    /// Replaces a file atomically and durably: after a crash it has the old content or the new, and
+    /// the new one once this returns.
+    ///
+    /// # Errors
+    /// When the file cannot be written. It keeps its old content then.
+    fn write(&self, path: &Path, content: &[u8], access: Access) -> io::Result<()>;
+
+    /// Rewrites every byte of a file in place, as it is read now, and syncs the file. Returns its
+    /// length, and does nothing when it does not exist.
+    ///
+    /// This repairs a file after a failed fsync: what is read may then differ from what is on the
+    /// disk, and no later fsync changes that. A crash in between leaves each byte as it was on the
+    /// disk or as it was read. It needs no free space.
+    ///
+    /// # Errors
+    /// When the file cannot be read, written or synced.
+    fn write_anew(&self, path: &Path) -> io::Result<u64>;
+
+    /// Renames a file durably and replaces the target.
+    ///
+    /// # Errors
+    /// When the file cannot be renamed.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Removes a file durably; does nothing when it does not exist.
+    ///
+    /// # Errors
+    /// When the file exists and cannot be removed.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// The sorted names in a directory.
+    ///
+    /// # Errors
+    /// When the directory cannot be listed.
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
+
+    /// Creates a directory and its parents durably. Only the owner may use it (0700).
+    ///
+    /// # Errors
+    /// When the directory cannot be created.
+    fn create_directory(&self, directory: &Path) -> io::Result<()>;
+
+    /// Creates a directory that holds one file, durably and in one step: after a crash there are
+    /// both or neither. Its parents are created as well.
+    ///
+    /// # Errors
+    /// When the directory exists and is not empty, or cannot be created.
+    fn create_directory_with(&self, directory: &Path, file: &str, content: &[u8])
+    -> io::Result<()>;
+
+    /// Removes an empty directory durably.
+    ///
+    /// # Errors
+    /// When the directory is missing, not empty, or cannot be removed.
+    fn remove_directory(&self, directory: &Path) -> io::Result<()>;
+
+    /// Free space for files below `directory`, in bytes.
+    ///
+    /// # Errors
+    /// When the file system does not say.
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
+
+    /// Makes `path` a file with `bytes` allocated bytes, which can be given back when the disk is
+    /// full.
+    ///
+    /// # Errors
+    /// When there is no room for the file.
+    fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()>;
+
+    /// Takes the exclusive lock on the file `path`, and creates the file if it is missing.
+    ///
+    /// # Errors
+    /// `WouldBlock` when another process holds the lock.
+    fn lock(&self, path: &Path) -> io::Result<Lock>;
+}

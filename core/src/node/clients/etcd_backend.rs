@@ -1,0 +1,468 @@
+//! The node behind the etcd services.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tonic::Code;
+
+use super::jwt::Jwt;
+use super::lease_keeper::LeaseKeeper;
+use super::node_metrics::NodeMetrics;
+use super::user_tokens::UserTokens;
+use crate::etcd::{Backend, BarrierError, History, Identity, NodeStatus, ProposeError};
+use crate::etcd_error::EtcdError;
+use crate::etcd_file::Export;
+use crate::ids::{LeaseId, NodeId, Revision, Term};
+use crate::metrics::Exposition;
+use crate::node::members::member_changes::MemberChanges;
+use crate::proto::admin::RemoveNodeRequest;
+use crate::proto::etcdserverpb::{AlarmMember, AlarmType, Member, RangeRequest, RangeResponse};
+use crate::proto::store::{self, Caller, Command};
+use crate::raft::leadership::TransferError;
+use crate::raft::proposer;
+use crate::raft::read_index::ReadError as BarrierFailure;
+use crate::raft::replica::Replica;
+use crate::runtime::{self, watch};
+use crate::state::{
+    Auth, Feed, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, State, StateError,
+    TimeLeft, Total, alarms,
+};
+
+/// Number of clients that may read much at the same time. The others wait for their turn.
+pub const CLIENT_SCANS: usize = 4;
+
+/// Number of passwords that are hashed at the same time. Each takes a whole core for about 50 ms.
+const HASHES: usize = 2;
+
+/// Answers the etcd services from this node's replica.
+pub(crate) struct EtcdBackend {
+    replica: Arc<Replica>,
+    /// One permit for each client that reads much. The remaining threads are for the log, for
+    /// snapshots and for reports.
+    scans: Arc<Semaphore>,
+    hashes: Arc<Semaphore>,
+    tokens: UserTokens,
+    /// If there is one, only its tokens are valid.
+    jwt: Option<Arc<Jwt>>,
+    leases: Arc<LeaseKeeper>,
+    changes: Arc<MemberChanges>,
+    /// Whether this node has heard from a leader lately.
+    has_leader: watch::Sender<bool>,
+    metrics: NodeMetrics,
+    /// The largest size of the database; 0 for no limit.
+    quota: u64,
+}
+
+impl EtcdBackend {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        leases: Arc<LeaseKeeper>,
+        changes: Arc<MemberChanges>,
+        has_leader: watch::Sender<bool>,
+        jwt: Option<Arc<Jwt>>,
+        metrics: NodeMetrics,
+        quota: u64,
+    ) -> Self {
+        Self {
+            replica,
+            scans: Arc::new(Semaphore::new(CLIENT_SCANS)),
+            hashes: Arc::new(Semaphore::new(HASHES)),
+            tokens: UserTokens::new(),
+            jwt,
+            leases,
+            changes,
+            has_leader,
+            metrics,
+            quota,
+        }
+    }
+
+    /// Reads for a client on a thread that may block.
+    async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
+        in_turn::<T>(&self.scans, read).await
+    }
+
+    /// Answers a short read from the state's open transaction, if there is one.
+    async fn range_held(
+        &self,
+        request: &RangeRequest,
+        total: Total,
+    ) -> Result<Option<RangeResponse>, ReadError> {
+        let Some(transaction) = self.replica.serving_transaction() else {
+            return Ok(None);
+        };
+        let request = request.clone();
+        if request.range_end.is_empty() {
+            let read = move |state: &mut State| state.range_held(&request, total);
+            return transaction.run_brief(read).await;
+        }
+        // The next batch waits for the reads before it, so there may be only a few.
+        let permit = Arc::clone(&self.scans).acquire_owned().await;
+        let read = move |state: &mut State| {
+            let _permit = permit;
+            state.range_held(&request, total)
+        };
+        transaction.run(read).await
+    }
+
+    /// Returns the outcome of a read. A failure is logged, unless Raft is being restarted.
+    fn noted<T>(&self, outcome: Result<T, impl Into<ReadError>>) -> Result<T, ReadError> {
+        outcome
+            .map_err(Into::into)
+            .inspect_err(|error| match error {
+                ReadError::Rejected(_)
+                | ReadError::TooLong
+                | ReadError::State(StateError::Closed) => {}
+                ReadError::State(error) => self
+                    .replica
+                    .problem()
+                    .note_failed_read(error, runtime::now()),
+            })
+    }
+}
+
+/// Runs a job on a thread that may block, when there is a permit for it.
+async fn in_turn<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let permit = Arc::clone(permits).acquire_owned().await;
+    runtime::blocking(move || {
+        let answer = job();
+        // Not earlier: a job goes on when its client has gone away.
+        drop(permit);
+        answer
+    })
+    .await
+}
+
+fn closed() -> ReadError {
+    ReadError::State(StateError::Closed)
+}
+
+impl Backend for EtcdBackend {
+    fn auth(&self) -> Arc<Auth> {
+        self.replica.auth()
+    }
+
+    fn issue_token(&self, owner: &Caller) -> Option<String> {
+        if let Some(jwt) = &self.jwt {
+            return jwt.issue(owner, runtime::wall());
+        }
+        let cluster = self.identity().cluster;
+        let key = self.replica.peers().tls().key();
+        Some(self.tokens.issue(cluster, &key, owner))
+    }
+
+    fn token_owner(&self, token: &str) -> Option<Caller> {
+        if let Some(jwt) = &self.jwt {
+            return jwt.owner(token, runtime::wall());
+        }
+        let view = self.replica.peers().tls().view().get();
+        self.tokens.owner(&view, token)
+    }
+
+    async fn hashing<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        in_turn::<T>(&self.hashes, work).await
+    }
+
+    async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
+        self.replica
+            .propose(&command)
+            .await
+            .map_err(|error| match error {
+                proposer::ProposeError::Overloaded => ProposeError::Overloaded,
+                proposer::ProposeError::NoLeader | proposer::ProposeError::NotLeader(_) => {
+                    ProposeError::NoLeader
+                }
+                proposer::ProposeError::NoSpace => ProposeError::NoSpace,
+                proposer::ProposeError::NotCapable => ProposeError::NotCapable,
+                proposer::ProposeError::Refused(_) => ProposeError::Stopped,
+                proposer::ProposeError::Unknown => ProposeError::Unknown,
+            })
+    }
+
+    async fn read_barrier(&self) -> Result<(), BarrierError> {
+        let Some(read_index) = self.replica.read_index() else {
+            return Err(BarrierError::Stopped);
+        };
+        read_index.pass().await.map_err(|error| match error {
+            BarrierFailure::NoLeader => BarrierError::NoLeader,
+            BarrierFailure::NotLeader(_) => BarrierError::LeaderChanged,
+            BarrierFailure::NoQuorum => BarrierError::NoQuorum,
+            BarrierFailure::Late => BarrierError::Behind,
+        })
+    }
+
+    async fn range(&self, request: RangeRequest, total: Total) -> Result<RangeResponse, ReadError> {
+        if let Some(answer) = self.noted(self.range_held(&request, total).await)? {
+            return Ok(answer);
+        }
+        let readers = self.noted(self.replica.serving_readers().await)?;
+        let readers = readers.ok_or_else(closed)?;
+        let answer = if request.range_end.is_empty() {
+            // A few microseconds: less than what it costs to hand it to another thread.
+            readers.with(|reader| reader.range_with(&request, total))
+        } else {
+            self.scan(move || readers.with(|reader| reader.range_with(&request, total)))
+                .await
+        };
+        self.noted(answer)
+    }
+
+    fn feed(&self) -> Option<Feed> {
+        self.replica.feed()
+    }
+
+    async fn history(&self, first: Revision) -> Result<History, ReadError> {
+        self.replica.wait_until_readable().await;
+        let readers = self.noted(self.replica.serving_readers().await)?;
+        let readers = readers.ok_or_else(closed)?;
+        let read = move || {
+            readers.with(|reader| match reader.changes(first) {
+                Err(ReadError::Rejected(Rejection::Compacted)) => {
+                    Ok(History::Compacted(reader.revisions()?.compacted))
+                }
+                changes => changes.map(History::from),
+            })
+        };
+        let history = self.scan(read).await;
+        self.noted(history)
+    }
+
+    async fn leader_lost(&self) {
+        let mut has_leader = self.has_leader.subscribe();
+        // The node ends the stream itself when it stops.
+        if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
+        self.leases.renew(id).await
+    }
+
+    async fn lease_time_left(&self, id: LeaseId) -> Result<Option<TimeLeft>, EtcdError> {
+        self.leases.time_left(id).await
+    }
+
+    async fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
+        let readers = self.noted(self.replica.serving_readers().await)?;
+        let readers = readers.ok_or_else(closed)?;
+        let keys = self
+            .scan(move || readers.with(|reader| reader.lease_keys(id)))
+            .await;
+        self.noted(keys)
+    }
+
+    async fn leases(&self) -> Result<Vec<Lease>, ReadError> {
+        let readers = self.noted(self.replica.serving_readers().await)?;
+        let readers = readers.ok_or_else(closed)?;
+        let leases = self.scan(move || readers.with(Reader::leases)).await;
+        self.noted(leases)
+    }
+
+    fn identity(&self) -> Identity {
+        let identity = self.replica.peers().identity();
+        Identity {
+            cluster: identity.cluster,
+            member: identity.node,
+        }
+    }
+
+    fn term(&self) -> Term {
+        Term(self.replica.term())
+    }
+
+    fn revision(&self) -> Revision {
+        if let Some(revision) = self.replica.revision() {
+            return revision;
+        }
+        let readers = self.replica.committed();
+        let revisions = readers.and_then(|readers| readers.with(Reader::revisions).ok());
+        revisions.map_or(Revision(1), |revisions| revisions.current)
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.replica.leader()
+    }
+
+    async fn members(&self) -> Result<Vec<Member>, EtcdError> {
+        let members = self.replica.members().await;
+        let members = members.map_err(|_| EtcdError::Stopped)?;
+        Ok(members.into_iter().map(as_etcd).collect())
+    }
+
+    async fn status(&self) -> Result<NodeStatus, EtcdError> {
+        let report = self
+            .replica
+            .report()
+            .await
+            .map_err(|_| EtcdError::Stopped)?;
+        let mut problems = Vec::new();
+        if !report.problem.is_empty() {
+            problems.push(report.problem);
+        }
+        let node = self.replica.peers().identity().node;
+        let membership = self.replica.membership();
+        let votes = membership
+            .is_some_and(|stored| stored.membership().voter_ids().any(|voter| voter == node));
+        Ok(NodeStatus {
+            database_bytes: report.database_bytes,
+            database_bytes_in_use: report.database_bytes_in_use,
+            database_bytes_quota: self.quota,
+            last_index: report.last.map_or(0, |id| id.index),
+            applied_index: report.applied.map_or(0, |id| id.index),
+            learner: !votes,
+            problems,
+        })
+    }
+
+    fn alarms(&self) -> Vec<AlarmMember> {
+        let replica = &self.replica;
+        let raised = [
+            (replica.problem().is_full(), AlarmType::Nospace),
+            (replica.problem().damage().is_some(), AlarmType::Corrupt),
+        ];
+        let member_id = self.replica.peers().identity().node.0;
+        let raised = raised.into_iter().filter(|(is_raised, _)| *is_raised);
+        let here = raised.map(|(_, alarm)| AlarmMember {
+            member_id,
+            alarm: alarm.into(),
+        });
+        let readers = self.replica.committed();
+        let replicated =
+            readers.and_then(|readers| readers.with(|reader| alarms(reader.connection())).ok());
+        let mut all = replicated.unwrap_or_default();
+        let news: Vec<_> = here.filter(|alarm| !all.contains(alarm)).collect();
+        all.extend(news);
+        all
+    }
+
+    async fn remove_member(&self, id: NodeId) -> Result<(), EtcdError> {
+        let members = self.replica.members().await;
+        let members = members.map_err(|_| EtcdError::Stopped)?;
+        let member = members.iter().find(|member| member.id == id.0);
+        let member = member.ok_or(EtcdError::MemberNotFound)?;
+        let request = RemoveNodeRequest {
+            // Another member may have the id of this one as its name. Names are looked up first.
+            node: if member.name.is_empty() {
+                id.to_string()
+            } else {
+                member.name.clone()
+            },
+            // etcd removes dead members, too.
+            force: true,
+            strict: true,
+        };
+        let removed = self.changes.remove(request).await;
+        removed.map(drop).map_err(|status| match status.code() {
+            Code::NotFound => EtcdError::MemberNotFound,
+            Code::FailedPrecondition => EtcdError::MemberNotEnoughStarted,
+            _ => EtcdError::Unhealthy,
+        })
+    }
+
+    async fn swept(&self, _revision: Revision) -> Result<(), EtcdError> {
+        self.replica
+            .upkeep()
+            .sweep()
+            .await
+            .map_err(|_| EtcdError::Stopped)
+    }
+
+    async fn defragment(&self) -> Result<(), EtcdError> {
+        let defragmenter = self
+            .replica
+            .upkeep()
+            .defragmenter()
+            .ok_or(EtcdError::Stopped)?;
+        defragmenter.run().await.map_err(|error| {
+            tracing::warn!(%error, "the databases could not be made smaller");
+            match error.kind() {
+                io::ErrorKind::StorageFull => EtcdError::NoSpace,
+                _ => EtcdError::Stopped,
+            }
+        })
+    }
+
+    async fn hash(&self, revision: Revision) -> Result<KeyspaceHash, ReadError> {
+        let snapshots = self.noted(self.replica.snapshots().await)?;
+        let snapshots = snapshots.ok_or_else(closed)?;
+        let hash = self.scan(move || snapshots.hash_kv(revision)).await;
+        self.noted(hash)
+    }
+
+    async fn export(&self) -> Result<Export, ReadError> {
+        let snapshots = self.noted(self.replica.snapshots().await)?;
+        let snapshots = snapshots.ok_or_else(closed)?;
+        let export = self.scan(move || snapshots.versions().map(Export::new));
+        self.noted(export.await)
+    }
+
+    async fn advance(&self, mut export: Export) -> Result<(Export, Option<Bytes>), ReadError> {
+        let read = move || {
+            let bytes = export.advance()?;
+            Ok::<_, StateError>((export, bytes))
+        };
+        let read = self.scan(read).await;
+        self.noted(read)
+    }
+
+    async fn move_leader(&self, to: NodeId) -> Result<(), EtcdError> {
+        let moved = self.replica.leadership().move_when_level(to).await;
+        moved.map_err(|error| match error {
+            TransferError::NotLeader => EtcdError::NotLeader,
+            TransferError::NotReady => EtcdError::BadLeaderTransferee,
+            TransferError::Stopped => EtcdError::Stopped,
+            TransferError::Late => EtcdError::Timeout,
+        })
+    }
+
+    async fn write_metrics(&self, page: &mut Exposition) {
+        self.metrics.write(page).await;
+    }
+}
+
+fn as_etcd(member: store::Member) -> Member {
+    // etcd's clients want URLs; an operator may have configured either.
+    let urls = |scheme: &str, addresses: Vec<String>| {
+        let url = |address: String| {
+            if address.contains("://") {
+                address
+            } else {
+                format!("{scheme}://{address}")
+            }
+        };
+        addresses.into_iter().map(url).collect()
+    };
+    Member {
+        id: member.id,
+        name: member.name,
+        peer_ur_ls: urls("https", member.peer_addresses),
+        client_ur_ls: urls("http", member.client_addresses),
+        is_learner: member.role != i32::from(store::Role::Voter),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_listed_by_urls_with_the_scheme_that_they_speak() {
+        let member = as_etcd(store::Member {
+            peer_addresses: vec!["10.0.0.1:2380".to_owned()],
+            client_addresses: vec![
+                "127.0.0.1:2379".to_owned(),
+                "https://10.0.0.1:2379".to_owned(),
+            ],
+            ..store::Member::default()
+        });
+        assert_eq!(member.peer_ur_ls, ["https://10.0.0.1:2380"]);
+        let clients = ["http://127.0.0.1:2379", "https://10.0.0.1:2379"];
+        assert_eq!(member.client_ur_ls, clients);
+    }
+}

@@ -1,0 +1,399 @@
+//! Counts the time of the leases while this node leads, and revokes those that expire.
+//!
+//! A new leader starts every lease with its full time to live, or with what a checkpoint in the log
+//! says ([`LeaseClock`]), so none expires early. A renewal is answered after the leader has
+//! confirmed its quorum. The command that revokes a lease names the term in which it expired. It
+//! does nothing in a later term, because the next leader has started the lease again.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::{HeaderMap, HeaderValue};
+use tokio::sync::RwLock;
+use tokio_stream::StreamExt as _;
+use tonic::Request;
+use tonic::metadata::MetadataMap;
+
+use crate::etcd_error::EtcdError;
+use crate::ids::{LeaseId, NodeId};
+use crate::node::discovery::unseen_leader::UnseenLeader;
+use crate::proto::etcdserverpb::lease_client::LeaseClient;
+use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
+use crate::proto::store::{LeaseCheckpoint, LeaseRevoke, LeaseTimeLeft, command::Body};
+use crate::raft::replica::Replica;
+use crate::runtime::{self, Instant};
+use crate::state::{Feed, LeaseClock, ROOT, Reader, Renewal, Response, TimeLeft};
+use crate::transport::FORWARDED_USER;
+
+/// Leases that are revoked at the same time.
+const REVOKED_TOGETHER: usize = 100;
+
+/// Leases with a checkpoint in the same command.
+const WRITTEN_TOGETHER: usize = 1_000;
+
+/// The longest backoff before something that failed is tried again. The state machine refuses
+/// revocations for as long as an operator needs to end the alarm `CORRUPT`.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(5);
+
+/// The leases as the leader sees them.
+pub(crate) struct LeaseKeeper {
+    replica: Arc<Replica>,
+    leading: Mutex<Option<Leading>>,
+    /// Held by whoever writes checkpoints, and shared by renewals that take one back. So the log
+    /// has them in the order in which the clock has seen them.
+    checkpoints: RwLock<()>,
+    unseen_leader: UnseenLeader,
+}
+
+/// A call to the leader. The node that the client has called has checked the client's rights.
+fn as_root<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let root = HeaderValue::from_static(ROOT);
+    let headers = HeaderMap::from_iter([(FORWARDED_USER, root)]);
+    *request.metadata_mut() = MetadataMap::from_headers(headers);
+    request
+}
+
+/// The clock of one term.
+struct Leading {
+    term: u64,
+    clock: LeaseClock,
+    feed: Feed,
+    /// The first change of a lease that the clock does not know.
+    next_change: u64,
+}
+
+impl Leading {
+    /// Applies the changes since the last call. Returns `false` if some of them are forgotten.
+    fn catch_up(&mut self, now: Instant) -> bool {
+        let Some(changes) = self.feed.lease_changes(self.next_change) else {
+            return false;
+        };
+        self.next_change += changes.len() as u64;
+        for change in changes {
+            self.clock.apply(change, now);
+        }
+        true
+    }
+}
+
+impl LeaseKeeper {
+    /// For the node of `replica`.
+    #[must_use]
+    pub(crate) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            replica,
+            leading: Mutex::new(None),
+            checkpoints: RwLock::new(()),
+            unseen_leader: UnseenLeader::default(),
+        }
+    }
+
+    fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
+        self.leading.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `act` with an up-to-date clock; `None` if this node does not lead.
+    async fn with_clock<T>(
+        &self,
+        act: impl FnOnce(&mut LeaseClock, u64) -> T,
+    ) -> Result<Option<T>, EtcdError> {
+        loop {
+            let term = self.replica.term();
+            if !self.replica.leads() {
+                *self.leading() = None;
+                return Ok(None);
+            }
+            {
+                let mut leading = self.leading();
+                if let Some(leading) = leading.as_mut().filter(|leading| leading.term == term)
+                    && leading.catch_up(runtime::now())
+                {
+                    return Ok(Some(act(&mut leading.clock, term)));
+                }
+                *leading = None;
+            }
+            let Some(started) = self.start(term).await? else {
+                return Ok(None);
+            };
+            // If somebody else was quicker, that clock may have renewed a lease already.
+            self.leading().get_or_insert(started);
+        }
+    }
+
+    /// Starts all leases of the state. `None` while there is no state.
+    async fn start(&self, term: u64) -> Result<Option<Leading>, EtcdError> {
+        let Some(feed) = self.replica.feed() else {
+            return Ok(None);
+        };
+        // Taken first: a change that the state already has is applied to the clock once more, which
+        // does nothing.
+        let next_change = feed.next_lease_change();
+        // Earlier leaders may have taken checkpoints back. The state has to know all of that.
+        self.confirm().await?;
+        self.replica.wait_until_readable().await;
+        let readers = self.replica.serving_readers().await;
+        let Some(readers) = readers.map_err(|_| EtcdError::Stopped)? else {
+            return Ok(None);
+        };
+        let leases = runtime::blocking(move || readers.with(Reader::leases)).await;
+        let leases = leases.map_err(|_| EtcdError::Stopped)?;
+        Ok(Some(Leading {
+            term,
+            clock: LeaseClock::start(leases, runtime::now()),
+            feed,
+            next_change,
+        }))
+    }
+
+    /// Renews a lease here or at the leader. Returns its time to live in seconds, or `None` if
+    /// there is no such lease.
+    ///
+    /// # Errors
+    /// When there is no leader with a quorum.
+    pub(crate) async fn renew(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
+        let as_usual = async {
+            if self.replica.leads() {
+                self.renew_here(id).await
+            } else {
+                self.renew_at(self.leader().await?, id).await
+            }
+        };
+        let renewing = async {
+            let leader = tokio::select! {
+                biased;
+                leader = self.unseen_leader.found(&self.replica) => leader,
+                renewed = as_usual => return renewed,
+            };
+            self.renew_at(leader, id).await
+        };
+        let renewed = runtime::timeout(self.replica.timing().request_timeout(), renewing).await;
+        renewed.map_err(|_elapsed| EtcdError::Timeout)?
+    }
+
+    async fn renew_here(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
+        loop {
+            let mut feed = self.replica.feed().ok_or(EtcdError::Stopped)?;
+            self.confirm().await?;
+            // Only later changes can end the wait for a revocation.
+            let _ = feed.wakeups().borrow_and_update();
+            let renewed = self.with_clock(|clock, term| {
+                let now = runtime::now();
+                clock.serve(now);
+                (clock.renew(id, now), term)
+            });
+            match renewed.await?.ok_or(EtcdError::LeaderChanged)? {
+                (Renewal::Unknown, _) => return Ok(None),
+                // The log decides whether the lease ends. A client that hears that it is gone must
+                // not see its keys any more.
+                (Renewal::Ending, _) => {
+                    let changed = feed.wakeups().changed().await;
+                    changed.map_err(|_closed| EtcdError::Stopped)?;
+                }
+                (
+                    Renewal::Renewed {
+                        ttl_seconds,
+                        has_checkpoint,
+                    },
+                    term,
+                ) => {
+                    if has_checkpoint {
+                        self.take_checkpoint_back(id, term).await?;
+                    }
+                    return Ok(Some(ttl_seconds));
+                }
+            }
+        }
+    }
+
+    /// Tells the next leader that a lease was renewed after its checkpoint. Before that the client
+    /// must not rely on the renewal.
+    async fn take_checkpoint_back(&self, id: LeaseId, term: u64) -> Result<(), EtcdError> {
+        let _order = self.checkpoints.read().await;
+        let full = LeaseTimeLeft {
+            id: id.0,
+            seconds: 0,
+        };
+        self.write_checkpoints(vec![full], term).await?;
+        let renewed = self.with_clock(|clock, _| {
+            clock.forget_checkpoint(id);
+            // The clock may have been started again meanwhile, with the checkpoint.
+            clock.renew(id, runtime::now())
+        });
+        match renewed.await? {
+            Some(Renewal::Renewed { .. }) => Ok(()),
+            _ => Err(EtcdError::LeaderChanged),
+        }
+    }
+
+    async fn write_checkpoints(
+        &self,
+        leases: Vec<LeaseTimeLeft>,
+        counted_in_term: u64,
+    ) -> Result<(), EtcdError> {
+        let checkpoint = LeaseCheckpoint {
+            leases,
+            counted_in_term,
+        };
+        let answer = self.replica.command(Body::LeaseCheckpoint(checkpoint));
+        match answer.await {
+            Ok(Response::System(_)) => Ok(()),
+            // A renewal may be repeated, so every failure may be called temporary.
+            _ => Err(EtcdError::LeaderChanged),
+        }
+    }
+
+    /// The time that a lease has left; `None` if there is no such lease.
+    ///
+    /// # Errors
+    /// When there is no leader with a quorum.
+    pub(crate) async fn time_left(&self, id: LeaseId) -> Result<Option<TimeLeft>, EtcdError> {
+        if !self.replica.leads() {
+            return self.time_left_at_leader(id).await;
+        }
+        self.confirm().await?;
+        let now = runtime::now();
+        let left = self.with_clock(|clock, _| clock.time_left(id, now));
+        left.await?.ok_or(EtcdError::LeaderChanged)
+    }
+
+    /// Makes certain that this node still leads, and has applied every lease that was granted.
+    async fn confirm(&self) -> Result<(), EtcdError> {
+        let read_index = self.replica.read_index().ok_or(EtcdError::Stopped)?;
+        read_index
+            .pass()
+            .await
+            .map_err(|_| EtcdError::LeaderChanged)
+    }
+
+    async fn leader(&self) -> Result<NodeId, EtcdError> {
+        if self.replica.leader().is_none() {
+            // This waits for a leader, as every read does.
+            self.confirm().await?;
+        }
+        self.replica.leader().ok_or(EtcdError::NoLeader)
+    }
+
+    async fn renew_at(&self, leader: NodeId, id: LeaseId) -> Result<Option<i64>, EtcdError> {
+        let mut leader = LeaseClient::new(self.replica.peers().channel(leader));
+        let renewing = async {
+            let request = LeaseKeepAliveRequest { id: id.0 };
+            let mut answers = leader
+                .lease_keep_alive(as_root(tokio_stream::once(request)))
+                .await?
+                .into_inner();
+            answers.next().await.transpose()
+        };
+        // A renewal may be repeated, so every failure may be called temporary.
+        let answer = renewing.await.map_err(|_status| EtcdError::LeaderChanged)?;
+        let ttl = answer.ok_or(EtcdError::LeaderChanged)?.ttl;
+        Ok((ttl > 0).then_some(ttl))
+    }
+
+    async fn time_left_at_leader(&self, id: LeaseId) -> Result<Option<TimeLeft>, EtcdError> {
+        let mut leader = LeaseClient::new(self.replica.peers().channel(self.leader().await?));
+        let request = LeaseTimeToLiveRequest {
+            id: id.0,
+            keys: false,
+        };
+        let asking = leader.lease_time_to_live(as_root(request));
+        let answer = runtime::timeout(self.replica.timing().request_timeout(), asking).await;
+        let answer = answer.map_err(|_elapsed| EtcdError::Timeout)?;
+        let answer = answer
+            .map_err(|_status| EtcdError::LeaderChanged)?
+            .into_inner();
+        Ok((answer.ttl >= 0).then_some(TimeLeft {
+            granted_seconds: answer.granted_ttl,
+            seconds: answer.ttl,
+        }))
+    }
+
+    /// Looks after the leases for as long as the node runs.
+    pub(crate) async fn run(&self) {
+        let shortest_backoff = self.replica.timing().heartbeat() * 4;
+        let mut backoff = shortest_backoff;
+        loop {
+            let Some(mut feed) = self.replica.feed() else {
+                runtime::sleep(shortest_backoff).await;
+                continue;
+            };
+            // Ends with the instance of Raft.
+            loop {
+                let next = self.look().await;
+                if next.is_err() {
+                    // Not woken by changes: a command that the state machine refuses is one.
+                    runtime::sleep(backoff).await;
+                    backoff = (backoff * 2).min(LONGEST_BACKOFF);
+                } else {
+                    backoff = shortest_backoff;
+                }
+                let due = async {
+                    match next {
+                        Ok(Some(at)) => runtime::sleep(at - runtime::now()).await,
+                        Ok(None) => std::future::pending().await,
+                        Err(_) => {}
+                    }
+                };
+                let is_open = tokio::select! {
+                    biased;
+                    changed = feed.wakeups().changed() => changed.is_ok(),
+                    () = due => true,
+                };
+                if !is_open {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Revokes the leases whose time is over, if this node leads. Returns when to look again.
+    async fn look(&self) -> Result<Option<Instant>, EtcdError> {
+        let next = self.with_clock(|clock, _| clock.next_round()).await?;
+        match next.flatten() {
+            Some(at) if at <= runtime::now() => {}
+            later => return Ok(later),
+        }
+        // Without a quorum no client is able to renew. The clock gives that time back.
+        self.confirm().await?;
+        let looked = self.with_clock(|clock, term| {
+            let now = runtime::now();
+            clock.serve(now);
+            (clock.expire(now, REVOKED_TOGETHER), term)
+        });
+        let Some((expired, term)) = looked.await? else {
+            return Ok(None);
+        };
+        let revoke = |id: LeaseId| {
+            self.replica.command(Body::LeaseRevoke(LeaseRevoke {
+                id: id.0,
+                expired_in_term: term,
+            }))
+        };
+        let revoked = join_all(expired.into_iter().map(revoke)).await;
+        let is_revoked = |answer: &_| matches!(answer, Ok(Response::LeaseRevoke(_)));
+        if !revoked.iter().all(is_revoked) {
+            // Repeated after a backoff.
+            return Err(EtcdError::Timeout);
+        }
+        self.checkpoint().await?;
+        // There may be more than were revoked together.
+        Ok(Some(runtime::now()))
+    }
+
+    /// Writes down how much time leases have left, for the next leader.
+    async fn checkpoint(&self) -> Result<(), EtcdError> {
+        // A renewal that takes a checkpoint back goes first. The next round tries again.
+        let Ok(_order) = self.checkpoints.try_write() else {
+            return Ok(());
+        };
+        let due = self
+            .with_clock(|clock, term| (clock.checkpoint(runtime::now(), WRITTEN_TOGETHER), term));
+        match due.await? {
+            Some((leases, term)) if !leases.is_empty() => {
+                self.write_checkpoints(leases, term).await
+            }
+            _ => Ok(()),
+        }
+    }
+}

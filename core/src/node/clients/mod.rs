@@ -1,0 +1,19 @@
+//! What a node does for the clients of the etcd API.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `client_gateway.rs` | the client port: a spare forwards to a member that holds data |
+//! | `forwarding_slots.rs` | how many requests a spare forwards at a time |
+//! | `etcd_backend.rs` | the node behind the etcd services |
+//! | `user_tokens.rs`, `jwt.rs` | tokens of users who have shown their password |
+//! | `lease_keeper.rs` | on the leader: counts the time of leases and revokes those that expire |
+//! | `node_metrics.rs`, `process_metrics.rs` | the node's part of `/metrics` |
+
+pub(super) mod client_gateway;
+pub(super) mod etcd_backend;
+pub(super) mod forwarding_slots;
+pub mod jwt;
+pub(super) mod lease_keeper;
+pub(super) mod node_metrics;
+pub(super) mod process_metrics;
+pub(super) mod user_tokens;

@@ -1,0 +1,428 @@
+//! Loads a node's identity from its directory, or creates it for a new cluster.
+//!
+//! The files of an identity can be lost while the databases are intact, for instance when a disk is
+//! repaired. Most of them can be made anew:
+//!
+//! | lost | made from |
+//! |---|---|
+//! | `identity.json` | the node's certificate and the member view |
+//! | `members.view` | the member table in the state and the log; before there is one, the flags |
+//! | `node.crt` | the node's key and the cluster's signing key, on voters |
+//! | `ca.crt` | the trusted CAs in the member view |
+//! | `ca.key` | the leader gives it to every voter that lacks it |
+//!
+//! A lost `node.key` cannot be replaced, because the other members know the node by it. Then the
+//! machine joins anew, or [`recover`](super::recover) continues with its data. A recovery needs
+//! only the state.
+
+use rustls::pki_types::CertificateDer;
+
+use super::surviving_log::SurvivingLog;
+use crate::ids::{ClusterId, Epoch, Identity, LogIndex, NodeId};
+use crate::join::bootstrap;
+use crate::join::identity_files::{IdentityFiles, IdentityParts};
+use crate::membership::MemberView;
+use crate::node::NodeError;
+use crate::node::config::NodeConfig;
+use crate::node::discovery::known_members::view_of;
+use crate::proto::store;
+use crate::raft::journal::{self, Journal};
+use crate::raft::stores::StartError;
+use crate::runtime::{self, Found};
+use crate::state::{self, FEATURE_LEVEL, Reader, Roster, State};
+use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord};
+use crate::storage::file_names::{
+    JOIN_ATTEMPT, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
+};
+use crate::storage::sqlite::{Databases, OpenMode};
+use crate::tls::config::Credentials;
+use crate::tls::peer::stored_hash;
+use crate::tls::{Authority, NodeSubject, PeerIdentity, name};
+
+/// A node's identity when it starts.
+pub(crate) struct StartingNode {
+    pub(crate) record: NodeRecord,
+    pub(crate) credentials: Credentials,
+    /// The newest view that the node kept.
+    pub(crate) view: MemberView,
+    /// The cluster's signing key, if it is here.
+    pub(crate) authority: Option<Authority>,
+}
+
+impl StartingNode {
+    /// Creates the first node of a new cluster. The file that names the directory's owner is
+    /// written later, when everything else is there.
+    ///
+    /// # Errors
+    /// When a key, a certificate or a file cannot be made.
+    pub(crate) fn found(directory: &Directory, config: &NodeConfig) -> Result<Self, NodeError> {
+        let (cluster, epoch) = (ClusterId(new_id()), Epoch(1));
+        let member = first_member(NodeId(new_id()), config);
+        let founded = bootstrap::found(cluster, epoch, member)?;
+        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
+        let kept = files
+            .keep_signer(&founded.authority)
+            .and_then(|()| files.store(&founded.membership));
+        kept.map_err(|error| directory.io(error))?;
+        let credentials = Credentials::new(
+            founded.membership.key,
+            founded.membership.certificate,
+            founded.authority.certificate().clone(),
+        )?;
+        let identity = Identity {
+            cluster,
+            epoch,
+            node: founded.membership.node,
+        };
+        Ok(Self {
+            record: NodeRecord {
+                identity,
+                name: config.name.clone(),
+                holds_log: true,
+                elects_from: LogIndex(0),
+                outdated: false,
+            },
+            credentials,
+            view: founded.membership.view,
+            authority: Some(founded.authority),
+        })
+    }
+
+    /// Loads the node that owns a directory, and makes lost files anew where that is possible.
+    ///
+    /// # Errors
+    /// When a part of its identity is lost for good.
+    pub(crate) fn resume(
+        directory: &Directory,
+        record: NodeRecord,
+        config: &NodeConfig,
+    ) -> Result<Self, NodeError> {
+        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
+        let parts = files.parts().map_err(|error| directory.io(error))?;
+        let lost = |file: &str| DirectoryError::Unreadable {
+            file: directory.path().join(file).display().to_string(),
+            detail: "the file is missing or damaged".to_owned(),
+        };
+        let view = if let Some(view) = parts.view.clone() {
+            view
+        } else {
+            let roster = read_roster(directory, &record, &parts)?;
+            let view = roster.and_then(|roster| match roster.cluster {
+                Some(_) => view_from_state(roster, &record, &parts),
+                None => first_view(&record, &parts, config),
+            });
+            let view = view.ok_or_else(|| lost(MEMBER_VIEW))?;
+            restored(directory, MEMBER_VIEW, files.keep_view(&view))?;
+            view
+        };
+        let authority = find_authority(&parts, &view);
+        let is_kept =
+            |authority: &&Authority| parts.authority.as_ref() == Some(authority.certificate());
+        if let Some(authority) = authority.as_ref().filter(|found| !is_kept(found)) {
+            restored(directory, "ca.crt", files.keep_signer(authority))?;
+        }
+        let found = credentials(&record, &parts, authority.as_ref(), &view)?;
+        let (credentials, is_new) = found.ok_or_else(|| {
+            lost(match parts.key {
+                Some(_) => NODE_CERTIFICATE,
+                None => NODE_KEY,
+            })
+        })?;
+        if is_new {
+            restored(
+                directory,
+                NODE_CERTIFICATE,
+                files.keep_certificate(&credentials),
+            )?;
+        }
+        Ok(Self {
+            record,
+            credentials,
+            view,
+            authority,
+        })
+    }
+}
+
+fn restored(
+    directory: &Directory,
+    file: &str,
+    written: std::io::Result<()>,
+) -> Result<(), NodeError> {
+    written.map_err(|error| directory.io(error))?;
+    tracing::warn!(file, "the file was missing or damaged, and was made anew");
+    Ok(())
+}
+
+/// Writes `identity.json` again when it is lost. The node's certificate names the node and its
+/// cluster. Returns `false` when something else is missing too.
+///
+/// The file is written last, so it may also be missing because a start or a join was interrupted.
+/// If the log has no entry, it was the first start of a cluster, and nothing can be continued. A
+/// join continues with the same line.
+///
+/// # Errors
+/// When another process uses the directory, or a file cannot be read or written.
+pub(crate) fn restore_record(directory: &Directory) -> Result<bool, NodeError> {
+    let has = |file| {
+        let found = directory.disk().find(&directory.path().join(file));
+        matches!(found, Ok(Found::File))
+    };
+    let holds_log = has(LOG_DATABASE);
+    let is_new = directory.is_unfinished()?;
+    // Only a spare has no log, and none creates a cluster.
+    if is_new && !holds_log {
+        return Ok(false);
+    }
+    let joining = directory.disk().find(&directory.joining());
+    if holds_log != has(STATE_DATABASE)
+        || has(JOIN_ATTEMPT)
+        || !matches!(joining, Ok(Found::Nothing))
+    {
+        return Ok(false);
+    }
+    let _lock = directory.enter()?;
+    let files = IdentityFiles::new(directory.shared_disk(), directory.path());
+    let parts = files.parts().map_err(|error| directory.io(error))?;
+    let (Some(found), Some(view)) = (certified(&parts), parts.view) else {
+        return Ok(false);
+    };
+    let Some(row) = view.members.get(&found.node) else {
+        return Ok(false);
+    };
+    let mode = match is_new {
+        true => OpenMode::CreateIfMissing,
+        false => OpenMode::MustExist,
+    };
+    if holds_log && !has_entries(directory, mode)? {
+        return Ok(false);
+    }
+    let record = NodeRecord {
+        identity: Identity {
+            cluster: found.cluster,
+            epoch: found.epoch,
+            node: found.node,
+        },
+        name: row.name.clone(),
+        holds_log,
+        elects_from: match is_new {
+            true => LogIndex(0),
+            // It may have begun with an empty log since.
+            false => view.index,
+        },
+        outdated: false,
+    };
+    directory.write_identity(&record)?;
+    if is_new {
+        tracing::warn!("the interrupted creation of this cluster was completed");
+    } else {
+        tracing::warn!("identity.json was missing or damaged, and was made anew");
+    }
+    Ok(true)
+}
+
+/// Whether the creation of a cluster was interrupted here so early that nothing is lost if it
+/// begins anew. If the log has entries, the node may have served clients: the disk has lost the
+/// write that ended the creation.
+///
+/// # Errors
+/// When another process uses the directory, or the log cannot be read.
+pub(crate) fn may_begin_anew(directory: &Directory) -> Result<bool, NodeError> {
+    if !directory.is_unfinished()? {
+        return Ok(false);
+    }
+    let log = directory.disk().find(&directory.path().join(LOG_DATABASE));
+    if log.map_err(|error| directory.io(error))? == Found::Nothing {
+        return Ok(true);
+    }
+    let _lock = directory.enter()?;
+    Ok(!has_entries(directory, OpenMode::CreateIfMissing)?)
+}
+
+fn has_entries(directory: &Directory, mode: OpenMode) -> Result<bool, StartError> {
+    let place = Databases::new(directory.path(), directory.disk().vfs());
+    place.rewrite_wal(directory.disk(), &journal::LAYOUT)?;
+    let (_journal, contents) = Journal::open(&place, mode)?;
+    Ok(contents.last.is_some())
+}
+
+/// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the
+/// state back behind the entry that gave this node its log, the log adds the entries up to there.
+/// They are committed.
+///
+/// # Errors
+/// When the state cannot be opened.
+fn read_roster(
+    directory: &Directory,
+    record: &NodeRecord,
+    parts: &IdentityParts,
+) -> Result<Option<Roster>, StartError> {
+    if !record.holds_log {
+        return Ok(None);
+    }
+    let place = Databases::new(directory.path(), directory.disk().vfs());
+    place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
+    // Held open, as readers need a writer beside them.
+    let mut state = State::open(&place, OpenMode::MustExist)?;
+    let roster = Reader::open(&place)?.roster()?;
+    let admitted = certified(parts).map_or(LogIndex(0), |own| own.admitted);
+    let known = admitted.max(record.elects_from);
+    if roster.applied >= known {
+        return Ok(Some(roster));
+    }
+    match SurvivingLog::examine(directory, &place) {
+        Ok(log) => Ok(Some(log.roster(&place, &mut state, known)?)),
+        // Raft reports a log that cannot be read.
+        Err(_) => Ok(Some(roster)),
+    }
+}
+
+/// Who the node's certificate says that it is.
+fn certified(parts: &IdentityParts) -> Option<PeerIdentity> {
+    let [own, _] = parts.certificates.as_ref()?;
+    PeerIdentity::from_certificate(own).ok()
+}
+
+/// The view with which a node has created its cluster. `None` if it has joined one.
+fn first_view(
+    record: &NodeRecord,
+    parts: &IdentityParts,
+    config: &NodeConfig,
+) -> Option<MemberView> {
+    let own = certified(parts).filter(|own| own.admitted == LogIndex(0))?;
+    let [_, issuer] = parts.certificates.clone()?;
+    let member = store::Member {
+        name: record.name.clone(),
+        key_hash: stored_hash(own.key.hash()),
+        ..first_member(own.node, config)
+    };
+    let mut view = MemberView::empty(own.cluster, own.epoch, vec![issuer]);
+    view.members.insert(own.node, member);
+    Some(view)
+}
+
+/// The row of the node that creates a cluster, without its key.
+fn first_member(node: NodeId, config: &NodeConfig) -> store::Member {
+    store::Member {
+        id: node.0,
+        role: store::Role::Voter.into(),
+        ..as_member(config)
+    }
+}
+
+/// The member view that the state has.
+pub(crate) fn view_from_state(
+    roster: Roster,
+    record: &NodeRecord,
+    parts: &IdentityParts,
+) -> Option<MemberView> {
+    let Identity { cluster, epoch, .. } = record.identity;
+    let issuer = parts.certificates.iter().map(|[_, issuer]| issuer.clone());
+    let known = MemberView::empty(cluster, epoch, issuer.collect());
+    view_of(roster, &known, None).filter(|view| !view.trusted.is_empty())
+}
+
+/// The record of a node that has lost `identity.json` and other files, for a recovery. Its key or
+/// certificate tells which member it is. Without them it is the one that the operator has named, or
+/// the only member that holds data, if there is only one.
+pub(crate) fn record_from_state(
+    roster: &Roster,
+    parts: &IdentityParts,
+    name: Option<&str>,
+) -> Option<NodeRecord> {
+    let cluster = roster.cluster.as_ref()?;
+    let key = parts.key.as_ref();
+    let key_hash = key.map(|key| stored_hash(key.public().hash()));
+    let named = certified(parts);
+    let is_own = |row: &&store::Member| {
+        key_hash.as_ref() == Some(&row.key_hash) || named.is_some_and(|own| own.node.0 == row.id)
+    };
+    let holds_data = |row: &&store::Member| row.role() != store::Role::Spare;
+    let is_named = |row: &&store::Member| name.is_none_or(|name| row.name == name);
+    let own = roster.members.iter().find(is_own).or_else(|| {
+        let holders = roster.members.iter().filter(holds_data);
+        let mut holders = holders.filter(is_named);
+        holders.next().filter(|_| holders.next().is_none())
+    })?;
+    Some(NodeRecord {
+        identity: Identity {
+            cluster: ClusterId(cluster.cluster_id),
+            epoch: Epoch(cluster.epoch),
+            node: NodeId(own.id),
+        },
+        name: own.name.clone(),
+        holds_log: true,
+        elects_from: LogIndex(0),
+        outdated: false,
+    })
+}
+
+/// The CA whose signing key is here. Its certificate may be lost, and is then among those that are
+/// trusted.
+pub(crate) fn find_authority(parts: &IdentityParts, view: &MemberView) -> Option<Authority> {
+    let key = parts.signing_key.as_ref()?;
+    let is_its = |certificate: &&CertificateDer<'static>| {
+        name::public_key(certificate).is_ok_and(|public| public == key.public())
+            && name::is_signed_by(certificate, certificate)
+    };
+    let certificate = parts.authority.iter().chain(&view.trusted).find(is_its);
+    Authority::open(view.cluster, key.clone(), certificate?.clone()).ok()
+}
+
+/// The node's key and certificate, and whether the certificate is new. A lost one is signed again
+/// for the key with which the node was admitted. `None` when that is impossible.
+pub(crate) fn credentials(
+    record: &NodeRecord,
+    parts: &IdentityParts,
+    authority: Option<&Authority>,
+    view: &MemberView,
+) -> Result<Option<(Credentials, bool)>, NodeError> {
+    let Some(key) = parts.key.clone() else {
+        return Ok(None);
+    };
+    // A certificate with a flipped bit can be read, and no other member accepts it.
+    let is_genuine = |[certificate, issuer]: &[CertificateDer<'static>; 2]| {
+        name::is_signed_by(certificate, issuer) && name::is_signed_by(issuer, issuer)
+    };
+    if let Some([certificate, issuer]) = parts.certificates.clone().filter(is_genuine)
+        && let Ok(kept) = Credentials::new(key.clone(), certificate, issuer)
+    {
+        return Ok(Some((kept, false)));
+    }
+    let row = view.members.get(&record.identity.node);
+    let row = row.filter(|row| row.key_hash == stored_hash(key.public().hash()));
+    let (Some(row), Some(authority)) = (row, authority) else {
+        return Ok(None);
+    };
+    let subject = NodeSubject::of_member(row, record.identity.epoch, view.index);
+    let certificate = bootstrap::sign(authority, &subject, key.public())?;
+    let issuer = authority.certificate().clone();
+    Ok(Some((
+        Credentials::new(key, certificate.into(), issuer)?,
+        true,
+    )))
+}
+
+/// A random id that is not zero.
+pub(crate) fn new_id() -> u64 {
+    let mut bytes = [0; 8];
+    loop {
+        runtime::secret(&mut bytes);
+        match u64::from_le_bytes(bytes) {
+            0 => {}
+            id => return id,
+        }
+    }
+}
+
+/// A node as a row of the member table, by what its configuration says.
+pub(crate) fn as_member(config: &NodeConfig) -> store::Member {
+    store::Member {
+        name: config.name.clone(),
+        peer_addresses: config.advertise_peer.clone(),
+        client_addresses: config.advertise_client.clone(),
+        failure_domain: config.failure_domain.clone(),
+        feature_level: FEATURE_LEVEL,
+        ..store::Member::default()
+    }
+}

@@ -1,0 +1,255 @@
+//! A new cluster of one node begins with the keyspace of a snapshot file.
+//!
+//! The keyspace becomes the state after the first log entry. That entry does not exist: the log
+//! counts it as removed, so a node that joins gets the state instead of an empty log. Behind it
+//! come commands that make the cluster, and that mend what only the file's old cluster could know.
+//!
+//! The state is written before the log, and the identity last. After a crash in between the node
+//! does not start, and the same command begins anew.
+
+use std::io::{Read, Seek};
+
+use super::identity::{StartingNode, may_begin_anew};
+use super::own_entries::{self, OwnEntryError};
+use crate::etcd_file::{COMPACT_REV_KEY, Import, ImportError, Summary};
+use crate::ids::{Identity, Revision};
+use crate::join::clock_skew::check_clock;
+use crate::node::NodeError;
+use crate::node::config::NodeConfig;
+use crate::proto::etcdserverpb::{PutRequest, RangeRequest};
+use crate::proto::store::command::Body;
+use crate::proto::store::{ClusterInit, LeaseGrant, LogId};
+use crate::raft::stores::StartError;
+use crate::runtime::{self, Found};
+use crate::state::{self, Reader, State, StateError};
+use crate::storage::data_dir::{Before, Directory, DirectoryError, Founding};
+use crate::storage::sqlite::{Checkpointer, DatabaseError, Databases, OpenMode};
+
+/// The entry whose state the file is.
+const IMPORTED: LogId = LogId { term: 1, index: 1 };
+/// Messages of the file between two checkpoints: some megabytes.
+const CHECKPOINT_EVERY: u32 = 32;
+/// Time to live of a key whose lease is not in the file. It was to expire, so it must not stay for
+/// ever.
+const LOST_LEASE_SECONDS: i64 = 60;
+
+/// A new cluster.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// Its only node.
+    pub identity: Identity,
+    /// The revision at which it begins.
+    pub revision: Revision,
+    /// Number of keys.
+    pub keys: i64,
+    /// Number of leases.
+    pub leases: usize,
+}
+
+/// Why no cluster was made.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The directory has content.
+    #[error(
+        "{directory}: the directory is not empty. A restore makes a new cluster and replaces nothing: name another directory \
+         with --data-dir, or move this one aside"
+    )]
+    Inhabited {
+        /// The directory.
+        directory: String,
+    },
+    /// An earlier restore was interrupted after its last write.
+    #[error(
+        "{directory}: an earlier restore was interrupted here when everything was written. Start the node. To restore \
+         another file, name another directory with --data-dir, or move this one aside"
+    )]
+    Complete {
+        /// The directory.
+        directory: String,
+    },
+    /// The file cannot be used.
+    #[error(transparent)]
+    File(ImportError),
+    /// The directory cannot be used.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The state did not take a command that every state takes.
+    #[error("the state refused: {0}")]
+    State(String),
+}
+
+impl From<ImportError> for RestoreError {
+    fn from(error: ImportError) -> Self {
+        match error {
+            // The file is not to blame for a full disk.
+            ImportError::State(error) if !matches!(error, StateError::Snapshot(_)) => error.into(),
+            error => Self::File(error),
+        }
+    }
+}
+
+impl From<DirectoryError> for RestoreError {
+    fn from(error: DirectoryError) -> Self {
+        Self::Node(error.into())
+    }
+}
+
+impl From<StartError> for RestoreError {
+    fn from(error: StartError) -> Self {
+        Self::Node(error.into())
+    }
+}
+
+impl From<StateError> for RestoreError {
+    fn from(error: StateError) -> Self {
+        StartError::from(error).into()
+    }
+}
+
+impl From<DatabaseError> for RestoreError {
+    fn from(error: DatabaseError) -> Self {
+        StartError::from(error).into()
+    }
+}
+
+impl From<OwnEntryError> for RestoreError {
+    fn from(error: OwnEntryError) -> Self {
+        match error {
+            OwnEntryError::Stores(error) => error.into(),
+            OwnEntryError::Refused(rejection) => Self::State(rejection.to_string()),
+        }
+    }
+}
+
+/// Makes a new cluster of one node in an empty directory. The node can be started afterwards.
+///
+/// # Errors
+/// When the directory has content or cannot be written, or when the file is damaged. The directory
+/// is then as it was.
+pub fn restore(
+    config: &NodeConfig,
+    file: &mut Import<impl Read + Seek>,
+) -> Result<Restored, RestoreError> {
+    check_clock(runtime::wall()).map_err(NodeError::Clock)?;
+    let directory = Directory::new(runtime::disk(), config.data_dir.clone());
+    let found = directory.disk().find(directory.path());
+    let before = match found.map_err(|error| directory.io(error))? {
+        Found::Nothing => Before::Nothing,
+        Found::EmptyDirectory => Before::Directory,
+        Found::Directory if !directory.holds_anything()? || may_begin_anew(&directory)? => {
+            Before::Directory
+        }
+        Found::Directory if directory.is_unfinished()? => {
+            return Err(RestoreError::Complete {
+                directory: directory.path().display().to_string(),
+            });
+        }
+        Found::File | Found::Directory => {
+            return Err(RestoreError::Inhabited {
+                directory: directory.path().display().to_string(),
+            });
+        }
+    };
+    let _lock = directory.begin(Founding::Restore)?;
+    let restored = found_cluster(&directory, config, file);
+    if restored.is_err() {
+        // The first error says more than one of the cleaning.
+        let _ = directory
+            .clear_unfinished()
+            .and_then(|()| directory.wipe())
+            .and_then(|()| directory.leave_as_found(before));
+    }
+    restored
+}
+
+fn found_cluster(
+    directory: &Directory,
+    config: &NodeConfig,
+    file: &mut Import<impl Read + Seek>,
+) -> Result<Restored, RestoreError> {
+    let origin = StartingNode::found(directory, config)?;
+    let place = Databases::new(directory.path(), directory.disk().vfs());
+    let mut state = State::open(&place, OpenMode::CreateIfMissing)?;
+    take_keyspace(&place, &mut state, file)?;
+    let leases = Reader::open(&place)?.missing_leases()?;
+    let mut commands = vec![first_command(&origin)];
+    commands.extend(leases.into_iter().map(|lease| {
+        Body::LeaseGrant(LeaseGrant {
+            id: lease.0,
+            ttl_seconds: LOST_LEASE_SECONDS,
+        })
+    }));
+    commands.extend(compaction_of_kubernetes(file.summary()));
+    let identity = origin.record.identity;
+    let mode = OpenMode::CreateIfMissing;
+    own_entries::write(&place, mode, &mut state, identity.node, commands)?;
+    let restored = describe(&place, identity)?;
+    drop(state);
+    directory.write_identity(&origin.record)?;
+    Ok(restored)
+}
+
+/// Replaces the empty state with that of the file.
+fn take_keyspace(
+    place: &Databases,
+    state: &mut State,
+    file: &mut Import<impl Read + Seek>,
+) -> Result<(), RestoreError> {
+    // Without checkpoints the write-ahead log would grow as large as the database.
+    let mut checkpointer = Checkpointer::new(place, &state::LAYOUT);
+    let mut messages = 0;
+    file.send(IMPORTED, |message| {
+        state.stage(message)?;
+        messages += 1;
+        if messages % CHECKPOINT_EVERY == 0 {
+            checkpointer.run()?;
+        }
+        Ok(())
+    })?;
+    state.install()?;
+    checkpointer.run()?;
+    Ok(())
+}
+
+fn first_command(origin: &StartingNode) -> Body {
+    let identity = origin.record.identity;
+    let trusted = origin.view.trusted.iter().map(|ca| ca.to_vec().into());
+    Body::ClusterInit(ClusterInit {
+        cluster_id: identity.cluster.0,
+        epoch: identity.epoch.0,
+        first: origin.view.members.get(&identity.node).cloned(),
+        trusted_cas: trusted.collect(),
+        at_ms: runtime::wall().millis(),
+    })
+}
+
+/// The API servers of Kubernetes agree on compactions by a key, which holds the compacted revision.
+/// Their caches forget everything up to it. An API server that knew the key and does not find it
+/// panics.
+fn compaction_of_kubernetes(summary: &Summary) -> Option<Body> {
+    summary.is_kubernetes.then(|| {
+        Body::Put(PutRequest {
+            key: COMPACT_REV_KEY.into(),
+            value: summary.new_revision().0.to_string().into(),
+            ..PutRequest::default()
+        })
+    })
+}
+
+fn describe(place: &Databases, identity: Identity) -> Result<Restored, RestoreError> {
+    let reader = Reader::open(place)?;
+    let everything = RangeRequest {
+        key: b"\0".as_slice().into(),
+        range_end: b"\0".as_slice().into(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let counted = reader.range(&everything);
+    let counted = counted.map_err(|error| RestoreError::State(error.to_string()))?;
+    Ok(Restored {
+        identity,
+        revision: reader.revisions()?.current,
+        keys: counted.count,
+        leases: reader.leases()?.len(),
+    })
+}

@@ -1,0 +1,11 @@
+//! Tasks that keep a node safe when its disk fails or fills.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `raft_keeper.rs` | starts Raft again after an error of the disk |
+//! | `space_guard.rs` | stops writes before the disk is full |
+//! | `quota_guard.rs` | raises an alarm when the database is larger than its quota |
+
+pub(super) mod quota_guard;
+pub(super) mod raft_keeper;
+pub(super) mod space_guard;

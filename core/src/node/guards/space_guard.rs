@@ -1,0 +1,147 @@
+//! Stops taking writes before the disk is full, and keeps the log short.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::event::Event;
+use crate::ids::NodeId;
+use crate::node::lasting_failure::LastingFailure;
+use crate::raft::log_size::FreeSpace;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::storage::data_dir::Directory;
+use crate::storage::disk_space::{DiskSpace, SpaceLimits};
+use crate::storage::free_pages::Shrink;
+
+/// How often a node looks at its disk.
+const ROUND: Duration = Duration::from_secs(1);
+/// The same while the disk has little more room than the node keeps free: a fast disk takes
+/// hundreds of MB in a second.
+const SCARCE_ROUND: Duration = Duration::from_millis(100);
+
+/// Steps towards smaller files that a node with a full disk takes in a second.
+const SHRINK_STEPS: usize = 16;
+/// Disk that such a step may take. A database that needs more waits for the operator's
+/// `Defragment`.
+const SHRINK_BYTES: u64 = 64 << 20;
+
+/// Watches the free space of the disk. The node takes writes again when there is room.
+pub(crate) struct SpaceGuard {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) directory: Directory,
+    pub(crate) limits: SpaceLimits,
+}
+
+impl SpaceGuard {
+    pub(crate) async fn run(self) {
+        let (directory, replica, limits) = (&self.directory, &self.replica, self.limits);
+        let problem = replica.problem();
+        let mut reserved = !problem.is_full() && directory.reserve(limits.reserve).is_ok();
+        let mut round = ROUND;
+        let mut shrinking = LastingFailure::default();
+        loop {
+            runtime::sleep(round).await;
+            let room = if problem.is_full() {
+                FreeSpace::Scarce
+            } else {
+                FreeSpace::Enough
+            };
+            replica.upkeep().shorten_log(room).await;
+            let Ok(free) = directory.free_bytes() else {
+                continue;
+            };
+            let full = problem.is_full();
+            // Read only when it matters, so that an idle node reads nothing.
+            let is_scarce = free < limits.min_free + limits.reserve;
+            let reusable = is_scarce.then(|| replica.reusable_bytes());
+            let space = DiskSpace {
+                free,
+                reusable: reusable.unwrap_or_default(),
+            };
+            let is_full = limits.is_full(full, space);
+            if !full && is_full {
+                tracing::error!(
+                    free,
+                    "the disk is nearly full: no writes are taken until there is room"
+                );
+                problem.set_full(true);
+                runtime::observe(|| Event::Recovered {
+                    path: "writes refused by a full disk",
+                });
+                if reserved && directory.release_reserve().is_ok() {
+                    reserved = false;
+                }
+            } else if full && !is_full {
+                tracing::info!(free, "there is room again: writes are taken");
+                reserved = directory.reserve(limits.reserve).is_ok();
+                problem.set_full(false);
+                runtime::observe(|| Event::Recovered {
+                    path: "writes taken again after a full disk",
+                });
+            }
+            round = if problem.is_full() || free / 4 > limits.min_free {
+                ROUND
+            } else {
+                SCARCE_ROUND
+            };
+            if !problem.is_full() {
+                shrinking.ends();
+            } else if let Err(error) = self.shrink_files().await
+                && shrinking.begins(&error)
+            {
+                tracing::warn!(error, "the databases could not be made smaller");
+            }
+            if problem.is_full() && replica.leads() {
+                self.transfer_leadership().await;
+            }
+        }
+    }
+
+    /// Gives free pages of the databases back to the full disk.
+    async fn shrink_files(&self) -> Result<(), String> {
+        let Some(defragmenter) = self.replica.upkeep().defragmenter() else {
+            return Ok(());
+        };
+        for _ in 0..SHRINK_STEPS {
+            let step = defragmenter.step(SHRINK_BYTES).await;
+            match step.map_err(|error| error.to_string())? {
+                Shrink::More => {}
+                Shrink::Done => break,
+                Shrink::NeedsRoom(bytes) => {
+                    let needed = bytes.next_multiple_of(SHRINK_BYTES) >> 20;
+                    return Err(format!(
+                        "free {needed} MiB on the disk, then run `etcdctl defrag`"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Hands leadership to a voter with room, since a leader that takes no writes keeps the whole
+    /// cluster from writing. Tried again for as long as this node leads: it may be elected with a
+    /// full disk, and a voter that could take over may come later.
+    async fn transfer_leadership(&self) {
+        let replica = &self.replica;
+        let limit = replica.timing().election().1;
+        let heirs = replica.leadership().heirs();
+        let asked = heirs.into_iter().map(|node| async move {
+            let report = replica.peers().report(node, limit).await?;
+            (!report.disk_full).then_some(node)
+        });
+        let with_room: Vec<NodeId> = join_all(asked).await.into_iter().flatten().collect();
+        let heir = replica
+            .leadership()
+            .transfer_to(|node| with_room.contains(&node), limit)
+            .await;
+        if let Some(heir) = heir {
+            let heir = replica.peers().name(heir);
+            tracing::info!(
+                heir,
+                "leadership transferred to a node with room on its disk"
+            );
+        }
+    }
+}

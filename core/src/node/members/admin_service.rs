@@ -1,0 +1,201 @@
+//! The calls of an operator, over a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic::{Request, Response, Status};
+
+use crate::join::TokenId;
+use crate::join::token::LONGEST_LIFE;
+use crate::node::{Invitation, InviteError, NodeHandle};
+use crate::proto::admin::admin_server::Admin;
+use crate::proto::admin::{
+    AddNodeReply, AddNodeRequest, ClientCertificate, ClientCertificateRequest, DisableAuthRequest,
+    Done, LeaveRequest, ListTokensReply, ListTokensRequest, RemoveNodeRequest, RevokeTokenRequest,
+    SetFailureDomainRequest, StatusReply, StatusRequest, TokenEntry,
+};
+use crate::proto::join::RoleWanted;
+use crate::proto::store::{AuthDisable, Token, command::Body};
+use crate::raft::proposer::ProposeError;
+
+/// More nodes than a cluster has.
+const MOST_USES: u32 = 1_000;
+
+/// Serves an operator.
+pub struct AdminService {
+    node: Arc<NodeHandle>,
+}
+
+impl AdminService {
+    /// Over this node.
+    #[must_use]
+    pub fn new(node: Arc<NodeHandle>) -> Self {
+        Self { node }
+    }
+}
+
+#[tonic::async_trait]
+impl Admin for AdminService {
+    async fn status(
+        &self,
+        _request: Request<StatusRequest>,
+    ) -> Result<Response<StatusReply>, Status> {
+        self.node.status.status().await.map(Response::new)
+    }
+
+    async fn add_node(
+        &self,
+        request: Request<AddNodeRequest>,
+    ) -> Result<Response<AddNodeReply>, Status> {
+        self.node.leader.refuse_as_spare()?;
+        let asked = request.into_inner();
+        let ttl = Duration::from_millis(asked.ttl_ms);
+        if ttl.is_zero() || ttl > LONGEST_LIFE {
+            return Err(Status::invalid_argument(
+                "a token lives for more than nothing and for 30 days at most",
+            ));
+        }
+        if asked.uses == 0 || asked.uses > MOST_USES {
+            return Err(Status::invalid_argument("a token has 1 to 1000 uses"));
+        }
+        let role = if asked.spare_only {
+            RoleWanted::Spare
+        } else {
+            RoleWanted::Any
+        };
+        let invitation = Invitation {
+            ttl,
+            uses: asked.uses,
+            role,
+            name: asked.name,
+        };
+        let (line, token) = self
+            .node
+            .admission
+            .invite(invitation)
+            .await
+            .map_err(refusal)?;
+        let alternatives = line.addresses.iter();
+        let alternatives = alternatives.map(|address| line.only(address).encode());
+        Ok(Response::new(AddNodeReply {
+            line: line.encode(),
+            token_id: line.token.id().to_string(),
+            expires_at_ms: token.expires_at_ms,
+            uses: token.uses_left,
+            alternatives: alternatives.collect(),
+            addresses: line.addresses.iter().map(ToString::to_string).collect(),
+        }))
+    }
+
+    async fn list_tokens(
+        &self,
+        _request: Request<ListTokensRequest>,
+    ) -> Result<Response<ListTokensReply>, Status> {
+        self.node.leader.refuse_as_spare()?;
+        let tokens = self.node.admission.tokens();
+        let tokens = tokens.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(ListTokensReply {
+            tokens: tokens.into_iter().map(entry).collect(),
+        }))
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<RemoveNodeRequest>,
+    ) -> Result<Response<Done>, Status> {
+        self.node
+            .changes
+            .remove(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
+    async fn issue_client_certificate(
+        &self,
+        request: Request<ClientCertificateRequest>,
+    ) -> Result<Response<ClientCertificate>, Status> {
+        self.node
+            .certificates
+            .issue_for_client(request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
+    async fn leave(&self, _request: Request<LeaveRequest>) -> Result<Response<Done>, Status> {
+        self.node.changes.leave().await.map(Response::new)
+    }
+
+    async fn set_failure_domain(
+        &self,
+        request: Request<SetFailureDomainRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let domain = request.into_inner().failure_domain;
+        let changes = &self.node.changes;
+        changes.set_failure_domain(domain.clone()).await?;
+        Ok(Response::new(Done {
+            text: format!("this node's failure domain is {domain:?} from now on"),
+        }))
+    }
+
+    /// Whoever may open the admin socket may read the database, so no password is asked for.
+    async fn disable_auth(
+        &self,
+        _request: Request<DisableAuthRequest>,
+    ) -> Result<Response<Done>, Status> {
+        self.node.leader.refuse_as_spare()?;
+        let disable = Body::AuthDisable(AuthDisable { by_operator: true });
+        let disabled = self.node.replica().command(disable).await;
+        disabled.map_err(|error| refusal(error.into()))?;
+        Ok(Response::new(Done {
+            text: "authentication is off: every client may do everything. Give root a new password with `etcdctl user passwd root`, then run \
+                   `etcdctl auth enable`"
+                .to_owned(),
+        }))
+    }
+
+    async fn revoke_token(
+        &self,
+        request: Request<RevokeTokenRequest>,
+    ) -> Result<Response<Done>, Status> {
+        self.node.leader.refuse_as_spare()?;
+        let typed = request.into_inner().id;
+        let id = TokenId::parse(&typed).ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "{typed:?} is not a token's id: 16 hexadecimal digits"
+            ))
+        })?;
+        self.node.admission.revoke(id).await.map_err(refusal)?;
+        Ok(Response::new(Done {
+            text: format!("token {id} is revoked"),
+        }))
+    }
+}
+
+fn entry(token: Token) -> TokenEntry {
+    TokenEntry {
+        id: TokenId::from_slice(&token.id).map_or_else(String::new, |id| id.to_string()),
+        uses_left: token.uses_left,
+        expires_at_ms: token.expires_at_ms,
+        spare_only: token.spare_only,
+        name: token.node_name,
+        created_by: token.created_by,
+    }
+}
+
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "the shape that map_err wants"
+)]
+fn refusal(error: InviteError) -> Status {
+    let text = error.to_string();
+    match error {
+        InviteError::Proposal(ProposeError::Unknown) => {
+            Status::unknown("the cluster did not answer in time: it may or may not be done")
+        }
+        InviteError::Proposal(_) => Status::unavailable(text),
+        InviteError::Clock(_) | InviteError::Rejected(_) | InviteError::NoAddress => {
+            Status::failed_precondition(text)
+        }
+        InviteError::State(_) | InviteError::Tls(_) => Status::internal(text),
+    }
+}

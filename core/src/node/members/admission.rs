@@ -1,0 +1,293 @@
+//! Tokens and admissions, as the leader decides them; any node may be asked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::member_clocks::MemberClocks;
+use super::signing_key::SigningKey;
+use super::status_board::StatusBoard;
+use crate::join::clock_skew::Gap;
+use crate::join::inviter::{Leadership, Proposal};
+use crate::join::service::{Host, Known};
+use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_answer};
+use crate::membership::{Address, MemberView, addresses};
+use crate::node::context::NodeContext;
+use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::proto::join::{Admitted, RelayedSubmit, RoleWanted, SubmitReply};
+use crate::proto::store::command::Body;
+use crate::proto::store::{self, MemberAdmit, TokenAdd, TokenRevoke};
+use crate::raft::proposer::ProposeError;
+use crate::raft::replica::Replica;
+use crate::runtime::fault_point;
+use crate::runtime::{self, Instant, WallTime};
+use crate::state::{FEATURE_LEVEL, Rejection, Response, StateError, SystemResponse, cluster_time};
+use crate::tls::{NodeSubject, PublicKey, name};
+
+/// The right to join that a new token gives.
+#[derive(Clone, Debug)]
+pub struct Invitation {
+    /// How long the token is valid.
+    pub ttl: Duration,
+    /// Number of nodes that may join with it.
+    pub uses: u32,
+    /// The role that they may get.
+    pub role: RoleWanted,
+    /// The name that the node must have; empty for any.
+    pub name: String,
+}
+
+/// Why no token was made or revoked.
+#[derive(Debug, thiserror::Error)]
+pub enum InviteError {
+    /// This machine's clock is far from those of the other members.
+    #[error("this machine's clock is {0} the other members': set the one that is wrong first")]
+    Clock(Gap),
+    /// The cluster could not be asked, or did not answer in time.
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    /// The cluster refused.
+    #[error("{0}")]
+    Rejected(Rejection),
+    /// The state cannot be read here.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// No member has an address that can be dialled.
+    #[error("no member of the cluster has an address that another machine could dial")]
+    NoAddress,
+    /// A certificate of a trusted authority cannot be read.
+    #[error(transparent)]
+    Tls(#[from] crate::tls::TlsError),
+}
+
+/// Makes tokens and admits nodes.
+pub(crate) struct Admission {
+    node: Arc<NodeContext>,
+    leader: Arc<LeaderCall>,
+    signing_key: Arc<SigningKey>,
+    status: Arc<StatusBoard>,
+    /// By which tokens expire.
+    clocks: Arc<MemberClocks>,
+}
+
+impl Admission {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        leader: Arc<LeaderCall>,
+        signing_key: Arc<SigningKey>,
+        status: Arc<StatusBoard>,
+        clocks: Arc<MemberClocks>,
+    ) -> Self {
+        Self {
+            node,
+            leader,
+            signing_key,
+            status,
+            clocks,
+        }
+    }
+
+    /// Makes a token, keeps its public half in the cluster, and returns the join line that holds
+    /// the other half.
+    ///
+    /// # Errors
+    /// When this machine's clock is wrong, the cluster does not take the token, or no line can be
+    /// made of what is known.
+    pub(crate) async fn invite(
+        &self,
+        invitation: Invitation,
+    ) -> Result<(JoinLine, store::Token), InviteError> {
+        let token = Token::from_secret(*bootstrap::key().seed());
+        if let Some(gap) = self.clocks.gap().await {
+            return Err(InviteError::Clock(gap));
+        }
+        let now = self.clocks.now().await;
+        let highest = self.node.members.learn().unwrap_or(now);
+        // The state judges the token by this time.
+        let at = cluster_time(highest.millis(), now.millis(), self.created().millis());
+        let at = WallTime::from_millis(at);
+        let stored = store::Token {
+            id: token.id().0.to_vec().into(),
+            public_key: token.public_key().0.to_vec().into(),
+            uses_left: invitation.uses,
+            expires_at_ms: (at + invitation.ttl).millis(),
+            spare_only: invitation.role == RoleWanted::Spare,
+            node_name: invitation.name,
+            created_by: self.node.config.name.clone(),
+        };
+        let line = self.line(token)?;
+        let add = TokenAdd {
+            token: Some(stored.clone()),
+            at_ms: now.millis(),
+        };
+        propose(&self.node.replica, Body::TokenAdd(add)).await?;
+        Ok((line, stored))
+    }
+
+    /// When the cluster was created, by the clock of its first node.
+    fn created(&self) -> WallTime {
+        let roster = self.node.members.roster().ok().flatten();
+        let cluster = roster.and_then(|roster| roster.cluster);
+        WallTime::from_millis(cluster.map_or(0, |cluster| cluster.created_at_ms))
+    }
+
+    /// Revokes a token.
+    ///
+    /// # Errors
+    /// When there is none of this id, or the cluster does not answer.
+    pub(crate) async fn revoke(&self, id: TokenId) -> Result<(), InviteError> {
+        let revoke = TokenRevoke {
+            id: id.0.to_vec().into(),
+        };
+        let revoked = propose(&self.node.replica, Body::TokenRevoke(revoke)).await;
+        revoked.map(drop)
+    }
+
+    /// Every token that is known here, also those that are used up or expired.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub(crate) fn tokens(&self) -> Result<Vec<store::Token>, StateError> {
+        match self.node.replica.committed() {
+            Some(readers) => readers.with(|reader| crate::state::tokens(reader.connection())),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// A line with all addresses of this node first, since its reader probably sits at this
+    /// machine, then those of the other members that hold data. A newcomer does not depend on
+    /// spares.
+    fn line(&self, token: Token) -> Result<JoinLine, InviteError> {
+        let view = self.node.members.newest_view();
+        let me = self.node.identity().node;
+        let nodes = [me].into_iter().chain(self.node.members.holders());
+        let members = nodes.filter_map(|node| view.members.get(&node));
+        let mut all: Vec<Address> = Vec::new();
+        for address in members.flat_map(|member| addresses(&member.peer_addresses)) {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        if all.is_empty() {
+            return Err(InviteError::NoAddress);
+        }
+        let pins = view.trusted.iter();
+        let pins = pins.map(|ca| name::public_key(ca).map(|key| key.hash()));
+        Ok(JoinLine {
+            addresses: all,
+            token,
+            cluster: view.cluster,
+            pins: pins.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Waits until the cluster's first command is applied. Otherwise a newcomer would be the only
+    /// member in the table; the first node would find the table filled and never write itself down,
+    /// and only the newcomer would ever vote.
+    async fn wait_for_first_command(&self) -> bool {
+        let timing = self.node.replica.timing();
+        let deadline = runtime::now() + timing.request_timeout();
+        while !matches!(self.node.members.roster(), Ok(Some(_))) {
+            if runtime::now() > deadline {
+                return false;
+            }
+            runtime::sleep(timing.heartbeat()).await;
+        }
+        true
+    }
+}
+
+/// Brings a command about the cluster into the log and waits until it is applied.
+///
+/// # Errors
+/// When the cluster rejects it, or does not answer in time.
+pub(crate) async fn propose(replica: &Replica, body: Body) -> Result<SystemResponse, InviteError> {
+    match replica.command(body).await? {
+        Response::Rejected(rejection) => Err(InviteError::Rejected(rejection)),
+        Response::System(answer) => Ok(answer),
+        _ => Ok(SystemResponse::Done),
+    }
+}
+
+impl Host for Admission {
+    async fn look_up(&self, token: TokenId) -> Known {
+        let leads = self.node.replica.leads();
+        // Tokens come first, so that the view has every member that has used one of them. Otherwise
+        // a node that asks again would be refused for its own admission.
+        let tokens = self.tokens();
+        let highest = self.node.members.read();
+        // A state that cannot be read must not pass for one without the token.
+        let leads = leads && tokens.is_ok() && highest.is_ok();
+        let (tokens, highest) = (tokens.unwrap_or_default(), highest.unwrap_or_default());
+        let now = if leads {
+            self.clocks.now().await
+        } else {
+            runtime::wall()
+        };
+        Known {
+            view: self.node.members.view(),
+            lost: self.status.lost(),
+            token: tokens.into_iter().find(|stored| stored.id == token.0[..]),
+            highest: highest.unwrap_or(now),
+            created: self.created(),
+            now,
+            feature_level: FEATURE_LEVEL,
+            leadership: if leads {
+                Leadership::Here
+            } else {
+                Leadership::Elsewhere
+            },
+            signer: self.signing_key.signer(),
+        }
+    }
+
+    async fn catch_up(&self) -> bool {
+        match self.node.replica.read_index() {
+            Some(read_index) => read_index.pass().await.is_ok(),
+            None => false,
+        }
+    }
+
+    async fn propose(&self, admission: MemberAdmit) -> Proposal {
+        if !self.wait_for_first_command().await {
+            return Proposal::Undecided;
+        }
+        fault_point!("buggify/join.judged");
+        let answer = propose(&self.node.replica, Body::MemberAdmit(admission)).await;
+        fault_point!("buggify/join.admitted");
+        match answer {
+            Ok(SystemResponse::Admitted(member)) => Proposal::Admitted(member),
+            Err(InviteError::Rejected(rejection)) => Proposal::Rejected(rejection),
+            Ok(SystemResponse::Done) | Err(_) => Proposal::Undecided,
+        }
+    }
+
+    async fn sign(
+        &self,
+        subject: NodeSubject,
+        key: PublicKey,
+        view: &MemberView,
+    ) -> Option<Admitted> {
+        let authority = self.signing_key.get()?;
+        let certificate = bootstrap::sign(&authority, &subject, key)
+            .inspect_err(|error| tracing::error!(%error, "a certificate could not be signed"))
+            .ok()?;
+        Some(signed_answer::sign(&authority, certificate, view))
+    }
+
+    async fn relay(&self, request: RelayedSubmit) -> Option<SubmitReply> {
+        let Ok(Decider::There(mut leader)) = self.leader.decider() else {
+            return None;
+        };
+        let answer = leader.relay(self.leader.in_time(request)).await;
+        answer
+            .inspect_err(|status| {
+                tracing::info!(status = status.message(), "a join could not be relayed");
+            })
+            .ok()
+            .map(tonic::Response::into_inner)
+    }
+
+    fn clock(&self) -> Instant {
+        runtime::now()
+    }
+}

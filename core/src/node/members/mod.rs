@@ -1,0 +1,27 @@
+//! How members are admitted, authorized, given roles and removed.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `access.rs` | authorization: which node may call which service |
+//! | `admin_service.rs` | the operator's commands |
+//! | `membership_service.rs` | what members ask of one another beside Raft |
+//! | `admission.rs` | tokens and admissions |
+//! | `certificates.rs` | renewed certificates, and certificates for clients |
+//! | `signing_key.rs` | the key of the cluster's CA, on voters |
+//! | `member_clocks.rs` | the time by the members' clocks, for tokens |
+//! | `member_changes.rs` | how a member changes its row, leaves, and is removed |
+//! | `role_controller.rs` | on the leader: carries out the planner's steps |
+//! | `role_transition.rs` | creates and removes log and state as the node's role asks for |
+//! | `status_board.rs` | the status of the cluster, and this node's own report |
+
+pub mod access;
+pub mod admin_service;
+pub(super) mod admission;
+pub(super) mod certificates;
+pub(super) mod member_changes;
+pub(super) mod member_clocks;
+pub(super) mod membership_service;
+pub(super) mod role_controller;
+pub(super) mod role_transition;
+pub(super) mod signing_key;
+pub(super) mod status_board;

@@ -1,0 +1,634 @@
+//! Carries the planner's steps out, one at a time, on the node that leads.
+//!
+//! Each round reads the member table, Raft's membership and the latest heartbeats again. Only the
+//! log remembers an unfinished step of an earlier leader. So a new leader first ends a joint
+//! configuration, and then repairs differences between the member table and Raft's membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::ServerState;
+
+use super::member_clocks::MemberClocks;
+use super::signing_key::SigningKey;
+use super::status_board::StatusBoard;
+use crate::ids::NodeId;
+use crate::membership::assessment::Assessment;
+use crate::membership::health::{Arrival, Health, SaidOfLog};
+use crate::membership::plan::{Plan, RoleChange, Step, by_name};
+use crate::membership::planner::{Configuration, OwnTerm, RaftFacts, plan_assessed};
+use crate::membership::policy::Policy;
+use crate::membership::role::{MemberFacts, Role, Signer};
+use crate::membership::status::{NodeReport, Status};
+use crate::node::discovery::known_members::KnownMembers;
+use crate::node::discovery::leader_messages::LeaderMessages;
+use crate::proto::{peer, store};
+use crate::raft::replica::Replica;
+use crate::raft::types::{Metrics, StoredMembership, term_of};
+use crate::runtime::fault_point;
+use crate::runtime::{self, Instant, WallTime};
+use crate::state::{StateError, command};
+use crate::tls::validity::NODE_LIFE;
+
+/// Interval between two rounds of the planner.
+const ROUND: Duration = Duration::from_millis(250);
+/// Interval between status requests to a member that holds data, or to a spare with an outdated
+/// member view.
+const ASK: Duration = Duration::from_secs(1);
+/// Interval between status requests to a spare with the newest member view. A cluster may have a
+/// hundred spares.
+const ASK_SPARE: Duration = Duration::from_secs(5);
+
+/// Runs the planner while this node leads, and carries out its steps.
+pub(crate) struct RoleController {
+    replica: Arc<Replica>,
+    members: Arc<KnownMembers>,
+    signing_key: Arc<SigningKey>,
+    /// Says what the planner waits for.
+    status: Arc<StatusBoard>,
+    messages: LeaderMessages,
+    /// By which tombstones are kept.
+    clocks: Arc<MemberClocks>,
+    policy: Policy,
+    /// Observations of this leader since it leads.
+    watch: Option<LeaderObservations>,
+    /// The last step, if it failed. It is tried four times a second.
+    failed: Option<FailedStep>,
+}
+
+/// A step that did not succeed.
+#[derive(PartialEq, Eq)]
+struct FailedStep {
+    step: String,
+    error: String,
+}
+
+/// Observations of a leader.
+struct LeaderObservations {
+    /// The term in which this node leads. The observations are dropped when the term changes.
+    term: u64,
+    /// How often the cluster's tables had changed when the members were read; none before.
+    read_at: Option<u64>,
+    members: Arc<[store::Member]>,
+    health: Health,
+    /// Members that said that they hold the signing key.
+    signers: BTreeSet<NodeId>,
+    /// The members' reports of themselves.
+    reports: BTreeMap<NodeId, NodeReport>,
+    /// The last status request to each member.
+    asked: BTreeMap<NodeId, Asked>,
+}
+
+impl LeaderObservations {
+    fn new(term: u64) -> Self {
+        Self {
+            term,
+            read_at: None,
+            members: Arc::new([]),
+            health: Health::new(),
+            signers: BTreeSet::new(),
+            reports: BTreeMap::new(),
+            asked: BTreeMap::new(),
+        }
+    }
+}
+
+/// A status request to a member.
+#[derive(Clone, Copy)]
+struct Asked {
+    at: Instant,
+    /// Log index of the member view that a spare holds. `None` if it is unknown, and for members
+    /// that receive the log.
+    informed: Option<u64>,
+}
+
+impl Asked {
+    /// Whether the next status request to the member is due. `changed_at` is the log index of the
+    /// last membership change. A spare that has seen that change is asked less often.
+    fn is_over(self, changed_at: u64, now: Instant) -> bool {
+        let pace = match self.informed {
+            Some(index) if index >= changed_at => ASK_SPARE,
+            _ => ASK,
+        };
+        now.since(self.at) >= pace
+    }
+}
+
+/// Raft's state as one round sees it.
+struct RaftStatus {
+    term: u64,
+    facts: RaftFacts,
+    membership: StoredMembership,
+    /// How many log entries each node lacks that acknowledged lately. `None` if it has no log yet.
+    heard: BTreeMap<NodeId, Option<u64>>,
+}
+
+impl RoleController {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        members: Arc<KnownMembers>,
+        signing_key: Arc<SigningKey>,
+        status: Arc<StatusBoard>,
+        clocks: Arc<MemberClocks>,
+        policy: Policy,
+    ) -> Self {
+        let messages = LeaderMessages {
+            replica: Arc::clone(&replica),
+            members: Arc::clone(&members),
+            signing_key: Arc::clone(&signing_key),
+        };
+        Self {
+            replica,
+            members,
+            signing_key,
+            status,
+            messages,
+            clocks,
+            policy,
+            watch: None,
+            failed: None,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        loop {
+            runtime::sleep(ROUND).await;
+            self.round().await;
+        }
+    }
+
+    async fn round(&mut self) {
+        let Some(raft_status) = self
+            .replica
+            .metrics()
+            .and_then(|metrics| self.look(&metrics))
+        else {
+            (self.watch, self.failed) = (None, None);
+            self.status.set(None);
+            return;
+        };
+        let members = match self.read_members(raft_status.term).await {
+            Ok(members) => members,
+            Err(error) => {
+                return self
+                    .replica
+                    .problem()
+                    .note_failed_read(&error, runtime::now());
+            }
+        };
+        self.observe(&members, &raft_status);
+        self.ask(&members, &raft_status).await;
+        let Some(watch) = &self.watch else {
+            return;
+        };
+        let facts: Vec<_> = members
+            .iter()
+            .filter_map(|member| {
+                let node = NodeId(member.id);
+                // The leader needs no report of itself.
+                let signer = if node == raft_status.facts.leader {
+                    self.signing_key.signer()
+                } else if watch.signers.contains(&node) {
+                    Signer::Held
+                } else {
+                    Signer::Missing
+                };
+                MemberFacts::from_stored(member, signer)
+            })
+            .collect();
+        let leader = raft_status.facts.leader;
+        let assessment =
+            Assessment::assess(&facts, &watch.health, leader, &self.policy, runtime::now());
+        let planned = plan_assessed(&assessment, raft_status.facts, &self.policy);
+        let view = self.members.view();
+        let status = Status::compute(
+            view.cluster,
+            view.epoch,
+            &members,
+            &watch.reports,
+            &assessment,
+            &planned,
+        );
+        self.status.set(Some(status));
+        let repaired = match raft_status.facts.own_term {
+            OwnTerm::Applied => repair(&members, &raft_status.membership),
+            OwnTerm::Pending => None,
+        };
+        let step = match (repaired, planned) {
+            (Some(change), _) => Step::ChangeRoles(change),
+            (None, Plan::Wait(_)) => {
+                if let Some(FailedStep { step, .. }) = self.failed.take() {
+                    tracing::info!(
+                        step,
+                        "the step that had failed is done, or not needed any more"
+                    );
+                }
+                return;
+            }
+            (None, Plan::Step(step)) => step,
+        };
+        let text = step.text(&by_name(&members));
+        if self
+            .failed
+            .as_ref()
+            .is_none_or(|failed| failed.step != text)
+        {
+            tracing::info!(step = text, "membership changes");
+        }
+        let demoted: Vec<NodeId> = match &step {
+            Step::ChangeRoles(change) => {
+                let roles = change.roles.iter();
+                let demoted = roles.filter(|(_, role)| **role != Role::Voter);
+                demoted.map(|(node, _)| *node).collect()
+            }
+            _ => Vec::new(),
+        };
+        let given_key = match &step {
+            Step::HandOverSigner { to } => Some(*to),
+            _ => None,
+        };
+        // Without a quorum the step would never end, and the status would not be updated.
+        let limit = self.replica.timing().request_timeout();
+        let carried_out =
+            runtime::timeout(limit, self.carry_out(step, &members, &raft_status)).await;
+        let outcome = carried_out.unwrap_or_else(|_| Err("it takes too long".to_owned()));
+        if let Some(watch) = &mut self.watch {
+            // Each of them deletes the key now, whatever it said before.
+            for node in demoted {
+                watch.signers.remove(&node);
+            }
+            // Its next report, a second later, would come after further rounds.
+            watch.signers.extend(given_key.filter(|_| outcome.is_ok()));
+        }
+        let failed = outcome.err().map(|error| FailedStep { step: text, error });
+        if let Some(FailedStep { step, error }) = failed.as_ref().filter(|_| failed != self.failed)
+        {
+            tracing::warn!(
+                step,
+                error,
+                "the step failed; it is retried, and logged again only if the error changes"
+            );
+        }
+        // A success is logged when nothing is left to do.
+        self.failed = failed.or_else(|| self.failed.take());
+    }
+
+    /// Reads Raft's state, while this node leads.
+    fn look(&self, metrics: &Metrics) -> Option<RaftStatus> {
+        let me = self.replica.peers().identity().node;
+        if metrics.state != ServerState::Leader || metrics.current_leader != Some(me) {
+            return None;
+        }
+        let last = metrics.last_log_index.unwrap_or(0);
+        let now = <crate::raft::runtime::RaftInstant as openraft_rt::Instant>::now();
+        let recent = self.replica.timing().heartbeat() * 4;
+        let mut heard = BTreeMap::from([(me, Some(0))]);
+        for (node, acked) in metrics.heartbeat.iter().flatten() {
+            if acked.as_ref().is_some_and(|acked| now - **acked <= recent) {
+                let matched = metrics
+                    .replication
+                    .as_ref()
+                    .and_then(|all| all.get(node).copied().flatten());
+                heard.insert(*node, matched.map(|id| last.saturating_sub(id.index)));
+            }
+        }
+        // The member table reflects the applied entries only, but Raft's membership also reflects
+        // entries that are not applied yet. The two can be compared only when this node has applied
+        // an entry of its own term and the last membership entry. Otherwise a member that was just
+        // removed would look like one that Raft's membership lacks by mistake.
+        let applied = metrics.last_applied.as_ref();
+        let own_term = match applied {
+            Some(id)
+                if term_of(id) == metrics.current_term
+                    && metrics.membership_config.log_id().as_ref() <= applied =>
+            {
+                OwnTerm::Applied
+            }
+            _ => OwnTerm::Pending,
+        };
+        Some(RaftStatus {
+            term: metrics.current_term,
+            facts: RaftFacts {
+                leader: me,
+                configuration: match metrics
+                    .membership_config
+                    .membership()
+                    .get_joint_config()
+                    .len()
+                {
+                    0 | 1 => Configuration::Uniform,
+                    _ => Configuration::Joint,
+                },
+                own_term,
+            },
+            membership: metrics.membership_config.as_ref().clone(),
+            heard,
+        })
+    }
+
+    /// Returns the member table, read again when it has changed. Observations of another term are
+    /// dropped.
+    async fn read_members(&mut self, term: u64) -> Result<Arc<[store::Member]>, StateError> {
+        // Looked at first: what changes meanwhile is read again.
+        let changes = self.replica.cluster_changes();
+        let is_read = |watch: &&LeaderObservations| {
+            watch.term == term && changes.is_some() && watch.read_at == changes
+        };
+        if let Some(watch) = self.watch.as_ref().filter(is_read) {
+            return Ok(Arc::clone(&watch.members));
+        }
+        let members: Arc<[_]> = self.replica.members().await?.into();
+        let watch = self.watch.take().filter(|watch| watch.term == term);
+        self.watch = Some(LeaderObservations {
+            read_at: changes,
+            members: Arc::clone(&members),
+            ..watch.unwrap_or_else(|| LeaderObservations::new(term))
+        });
+        Ok(members)
+    }
+
+    /// Takes over what Raft's heartbeats tell.
+    fn observe(&mut self, members: &[store::Member], raft_status: &RaftStatus) {
+        let now = runtime::now();
+        let Some(watch) = self.watch.as_mut() else {
+            return;
+        };
+        for member in members {
+            let settled = WallTime::from_millis(member.admitted_at_ms) + self.policy.stabilisation;
+            let arrival = if settled <= runtime::wall() {
+                Arrival::Established
+            } else {
+                Arrival::Newcomer
+            };
+            watch.health.watch(NodeId(member.id), arrival, now);
+        }
+        let is_member = |node: NodeId| members.iter().any(|member| member.id == node.0);
+        watch.health.retain(is_member);
+        watch.signers.retain(|node| is_member(*node));
+        watch.reports.retain(|node, _| is_member(*node));
+        watch.asked.retain(|node, _| is_member(*node));
+        for (node, lag) in &raft_status.heard {
+            watch.health.heard(*node, *lag, &self.policy, now);
+        }
+        let mut newest = None;
+        for member in members {
+            let node = NodeId(member.id);
+            if Role::from_stored(member.role).is_none_or(Role::receives_log) {
+                watch.health.note_receiver(node);
+            } else if watch.health.spare_since(node).is_none() {
+                let view = newest.get_or_insert_with(|| self.members.newest_view());
+                let row = view.members.get(&node);
+                if row.is_some_and(|row| row.role == member.role) {
+                    watch.health.note_spare(node, view.index.0);
+                }
+            }
+        }
+    }
+
+    /// Sends a status request to every member for which one is due. Raft's heartbeats do not reach
+    /// spares. They also do not tell whether a member holds the signing key, what its clock says,
+    /// and which problems it has.
+    async fn ask(&mut self, members: &[store::Member], raft_status: &RaftStatus) {
+        let Some(watch) = self.watch.as_mut() else {
+            return;
+        };
+        let (now, changed_at) = (runtime::now(), self.members.changed_at());
+        let is_over = |asked: &Asked| asked.is_over(changed_at, now);
+        let due: Vec<NodeId> = members
+            .iter()
+            .map(|member| NodeId(member.id))
+            .filter(|node| watch.asked.get(node).is_none_or(is_over))
+            .collect();
+        for node in &due {
+            let asked = Asked {
+                at: now,
+                informed: None,
+            };
+            watch.asked.insert(*node, asked);
+        }
+        let peers = self.replica.peers();
+        let here = peers.identity();
+        let others = due.iter().copied().filter(|node| *node != here.node);
+        let asked = others.map(|node| async move {
+            let report = peers.report(node, ROUND).await?;
+            Some((node, report))
+        });
+        let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        if due.contains(&here.node) {
+            answers.extend(self.status.report().await.ok().map(|own| (here.node, own)));
+        }
+        let receives_log = |node: NodeId| {
+            let mut in_raft = raft_status.membership.membership().nodes();
+            in_raft.any(|(known, _)| *known == node)
+        };
+        for (node, report) in answers {
+            let mut informed = (report.leader == here.node.0).then_some(report.view_index);
+            // A member that receives the log learns everything there, except a standby that has yet
+            // to begin, a member that was made a spare by an entry which it does not receive any
+            // more, and one that waits for voters of yesterday, who are gone, to say what they
+            // remember of it.
+            let uninformed = !receives_log(node) || report.last.is_none() || report.compares_memory;
+            let news_of = self
+                .members
+                .changed_at()
+                .max(watch.health.spare_since(node).unwrap_or(0));
+            let mut said_of_log = SaidOfLog {
+                as_of: report.view_index,
+                holds_log: report.holds_log,
+            };
+            if node != here.node && uninformed && informed.is_none_or(|index| index < news_of) {
+                match self.messages.show_view(node).await {
+                    Ok(said) => {
+                        informed = Some(said.as_of);
+                        said_of_log = said;
+                    }
+                    Err(error) => {
+                        tracing::debug!(%node, error, "a spare could not be shown the members");
+                    }
+                }
+            }
+            if !receives_log(node) {
+                watch.health.answered(node, &self.policy, runtime::now());
+                if let Some(asked) = watch.asked.get_mut(&node) {
+                    asked.informed = informed;
+                }
+            }
+            watch.health.said_of_log(node, said_of_log);
+            if report.holds_signer {
+                watch.signers.insert(node);
+            } else {
+                watch.signers.remove(&node);
+            }
+            let told = told(report, self.status.aims(), runtime::wall());
+            watch.reports.insert(node, told);
+        }
+    }
+
+    async fn carry_out(
+        &self,
+        step: Step,
+        members: &[store::Member],
+        raft_status: &RaftStatus,
+    ) -> Result<(), String> {
+        match step {
+            Step::FinishJoint => {
+                let voters = raft_status
+                    .membership
+                    .membership()
+                    .get_joint_config()
+                    .last()
+                    .cloned()
+                    .unwrap_or_default();
+                let command = command(store::command::Body::RoleChange(roles_after(
+                    members,
+                    &raft_status.membership,
+                    &voters,
+                )));
+                let reconfigure = self.replica.reconfigure();
+                reconfigure
+                    .finish_joint(&command, &raft_status.membership)
+                    .await
+            }
+            Step::ChangeRoles(change) => {
+                let command = command(store::command::Body::RoleChange(role_message(
+                    &change.roles,
+                )));
+                let standbys = standbys_after(members, &change);
+                fault_point!("buggify/roles.decided");
+                self.replica
+                    .reconfigure()
+                    .change(change.voters, standbys, &command, &raft_status.membership)
+                    .await
+            }
+            Step::TransferLeadership { to, .. } => {
+                fault_point!("buggify/leadership.planned");
+                let limit = self.replica.timing().election().1;
+                let moved = self
+                    .replica
+                    .leadership()
+                    .transfer_to(|node| node == to, limit)
+                    .await;
+                moved
+                    .map(drop)
+                    .ok_or_else(|| format!("{} is not level with the log", by_name(members)(to)))
+            }
+            Step::HandOverSigner { to } => self.messages.send_signing_key(to).await,
+            Step::Remove { nodes } => {
+                for node in nodes {
+                    // Get the client before the removal, because members do not contact a removed
+                    // node.
+                    let farewell = self.replica.peers().membership(node);
+                    let now = self.clocks.now().await;
+                    let remove = store::MemberRemove {
+                        id: node.0,
+                        at_ms: now.millis(),
+                        // Its certificates may have been renewed a moment ago.
+                        keep_until_ms: (now + NODE_LIFE).millis(),
+                    };
+                    self.replica
+                        .command(store::command::Body::MemberRemove(remove))
+                        .await
+                        .map_err(|error| error.to_string())?;
+                    self.messages.say_farewell(farewell).await;
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// A member's report as the status shows it. `aims` are the leader's own.
+fn told(report: peer::ReportResponse, aims: &str, now: WallTime) -> NodeReport {
+    let millis = |time: u64| i64::try_from(time).unwrap_or(i64::MAX);
+    NodeReport {
+        version: Some(report.version),
+        problem: (!report.problem.is_empty()).then_some(report.problem),
+        disk_full: Some(report.disk_full),
+        // Zero is what a node says that has synced nothing yet.
+        sync_ms: Some(report.last_sync_micros)
+            .filter(|micros| *micros > 0)
+            .map(|micros| Duration::from_micros(micros).as_secs_f64() * 1e3),
+        clock_ahead_ms: Some(millis(report.wall_ms) - millis(now.millis())),
+        // Zero is what a node says that cannot read its own.
+        certificate_expires_ms: Some(report.certificate_expires_ms).filter(|at| *at > 0),
+        other_aims: Some(report.aims).filter(|said| !said.is_empty() && said != aims),
+    }
+}
+
+/// Roles in the table that Raft's membership does not show: a step was cut off between being
+/// planned and being one entry, or the very first node has just been written down. The membership
+/// is moved to what the table says.
+fn repair(members: &[store::Member], membership: &StoredMembership) -> Option<RoleChange> {
+    // Only standbys that receive nothing: voters change in the entry that changes the table, so
+    // they never differ.
+    let in_raft: BTreeSet<NodeId> = membership
+        .membership()
+        .nodes()
+        .map(|(node, _)| *node)
+        .collect();
+    let voters: BTreeSet<NodeId> = membership.membership().voter_ids().collect();
+    let missing = members.iter().find(|member| {
+        member.role == i32::from(store::Role::Standby) && !in_raft.contains(&NodeId(member.id))
+    })?;
+    let roles = BTreeMap::from([(NodeId(missing.id), Role::Standby)]);
+    Some(RoleChange {
+        roles,
+        voters,
+        why: crate::membership::plan::Why::FillStandbys,
+    })
+}
+
+fn role_message(roles: &BTreeMap<NodeId, Role>) -> store::RoleChange {
+    let role = |(node, role): (&NodeId, &Role)| store::MemberRole {
+        id: node.0,
+        role: role.to_stored().into(),
+    };
+    store::RoleChange {
+        roles: roles.iter().map(role).collect(),
+    }
+}
+
+/// The standbys that Raft shall have once `change` is done.
+fn standbys_after(members: &[store::Member], change: &RoleChange) -> BTreeSet<NodeId> {
+    let role_of = |member: &store::Member| {
+        let node = NodeId(member.id);
+        change
+            .roles
+            .get(&node)
+            .copied()
+            .or_else(|| Role::from_stored(member.role))
+            .map(|role| (node, role))
+    };
+    let standbys = members
+        .iter()
+        .filter_map(role_of)
+        .filter(|(_, role)| *role == Role::Standby);
+    standbys.map(|(node, _)| node).collect()
+}
+
+/// The roles that a joint configuration leads to: its last set votes, whoever else receives the log
+/// stands by.
+fn roles_after(
+    members: &[store::Member],
+    membership: &StoredMembership,
+    voters: &BTreeSet<NodeId>,
+) -> store::RoleChange {
+    let in_raft: BTreeSet<NodeId> = membership
+        .membership()
+        .nodes()
+        .map(|(node, _)| *node)
+        .collect();
+    let role = |node: &NodeId| {
+        if voters.contains(node) {
+            Role::Voter
+        } else {
+            Role::Standby
+        }
+    };
+    let known = in_raft
+        .into_iter()
+        .filter(|node| members.iter().any(|member| member.id == node.0));
+    role_message(&known.map(|node| (node, role(&node))).collect())
+}

@@ -1,0 +1,169 @@
+//! The status of the cluster as its leader computes it, and this node's own report for the leader.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::role_transition::RoleTransition;
+use super::signing_key::SigningKey;
+use crate::membership::Signer;
+use crate::membership::status::{Availability, Status};
+use crate::node::context::NodeContext;
+use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
+use crate::proto::peer::ReportResponse;
+use crate::runtime;
+use crate::tls::Validity;
+
+/// The cluster's health as this node knows it, and the node's own report.
+pub(crate) struct StatusBoard {
+    node: Arc<NodeContext>,
+    leader: Arc<LeaderCall>,
+    role: Arc<RoleTransition>,
+    signing_key: Arc<SigningKey>,
+    /// The cluster as this node sees it, while it leads.
+    latest: Mutex<Option<Arc<Status>>>,
+    /// This node's aims as a leader, in words.
+    aims: String,
+}
+
+impl StatusBoard {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        leader: Arc<LeaderCall>,
+        role: Arc<RoleTransition>,
+        signing_key: Arc<SigningKey>,
+    ) -> Self {
+        let beat = node.config.timing.heartbeat().as_millis();
+        Self {
+            aims: format!("{}, heartbeat {beat} ms", node.config.policy.aims()),
+            node,
+            leader,
+            role,
+            signing_key,
+            latest: Mutex::default(),
+        }
+    }
+
+    /// The cluster as this node sees it. `None` unless it leads.
+    pub(crate) fn latest(&self) -> Option<Arc<Status>> {
+        self.latest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// The same as an answer to whoever asked.
+    pub(crate) fn latest_reply(&self) -> Option<StatusReply> {
+        self.latest().map(|status| status_reply(&status))
+    }
+
+    /// The names of members that have not answered this leader for long.
+    pub(crate) fn lost(&self) -> Vec<String> {
+        let latest = self.latest();
+        let nodes = latest.iter().flat_map(|status| &status.nodes);
+        let lost = nodes.filter(|node| node.contact == "lost");
+        lost.map(|node| node.name.clone()).collect()
+    }
+
+    /// Keeps a new status, or none because this node does not lead.
+    pub(crate) fn set(&self, status: Option<Status>) {
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status.map(Arc::new);
+    }
+
+    /// This node's aims as a leader, in words. They should be the same on every node.
+    pub(crate) fn aims(&self) -> &str {
+        &self.aims
+    }
+
+    /// The status of the cluster, as its leader sees it.
+    ///
+    /// # Errors
+    /// When there is no leader, or it does not answer.
+    pub(crate) async fn status(&self) -> Result<StatusReply, tonic::Status> {
+        let mut reply = match self.latest_reply() {
+            Some(status) => status,
+            None => self.leaders_status().await?,
+        };
+        reply.text.push_str(&format!(
+            "\n  this node's certificate: {}",
+            self.certificate_in_words()
+        ));
+        Ok(reply)
+    }
+
+    async fn leaders_status(&self) -> Result<StatusReply, tonic::Status> {
+        let Ok(Decider::There(mut leader)) = self.leader.decider() else {
+            return Err(tonic::Status::unavailable(format!(
+                "this node knows of no leader{}",
+                self.problem()
+            )));
+        };
+        let answer = leader.status(self.leader.in_time(StatusRequest {})).await;
+        let answer = answer.map_err(|status| {
+            let (view, leader) = (self.node.members.view(), self.leader.leader());
+            let row = leader.and_then(|leader| view.members.get(&leader));
+            let name = row.map_or("the node", |row| &row.name);
+            tonic::Status::unavailable(format!(
+                "{name}, which led when it was last heard, does not answer: {}{}",
+                status.message(),
+                self.problem()
+            ))
+        })?;
+        Ok(answer.into_inner())
+    }
+
+    /// Reasons that may keep this node from its leader, to be appended to an error.
+    fn problem(&self) -> String {
+        let problem = self.node.replica.problem().reason();
+        let problem = problem.map(|why| format!("; {why}")).unwrap_or_default();
+        if self.certificate_validity().not_after < runtime::wall() {
+            let certificate = self.certificate_in_words();
+            return format!("{problem}; this node's certificate: {certificate}");
+        }
+        problem
+    }
+
+    fn certificate_validity(&self) -> Validity {
+        self.node.replica.peers().tls().validity()
+    }
+
+    fn certificate_in_words(&self) -> String {
+        self.certificate_validity().in_words(runtime::wall())
+    }
+
+    /// This node's report of itself, for the leader.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub(crate) async fn report(&self) -> std::io::Result<ReportResponse> {
+        let view = self.node.members.view();
+        let report = self.node.replica.report().await?;
+        let expires = self.certificate_validity().not_after;
+        Ok(ReportResponse {
+            holds_log: self.role.may_hold_log(),
+            holds_signer: self.signing_key.signer() == Signer::Held,
+            certificate_expires_ms: expires.millis(),
+            view_index: view.index.0,
+            aims: self.aims.clone(),
+            leader: match report.leader {
+                // A spare has no part in Raft and knows what it was shown.
+                0 => view.leader.map_or(0, |leader| leader.0),
+                leader => leader,
+            },
+            ..report
+        })
+    }
+}
+
+fn status_reply(status: &Status) -> StatusReply {
+    StatusReply {
+        json: serde_json::to_string_pretty(status).expect("keys are strings"),
+        text: status.to_string(),
+        availability: match status.availability {
+            Availability::HighlyAvailable => AvailabilityCode::HighlyAvailable,
+            Availability::Available => AvailabilityCode::Available,
+            Availability::ReadOnly => AvailabilityCode::ReadOnly,
+            Availability::Unavailable => AvailabilityCode::Unavailable,
+        }
+        .into(),
+    }
+}

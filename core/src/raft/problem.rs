@@ -1,0 +1,121 @@
+//! Why a node takes no writes, and what it has found damaged.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::stores::StartError;
+use crate::runtime::Instant;
+use crate::state::StateError;
+
+/// Why a node with too little free space takes no writes.
+const DISK_FULL: &str = "its disk is nearly full: it takes no writes until there is room";
+
+/// The least time between two log lines about failed reads.
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+
+/// The failures that keep a replica from writing. This record outlives the Raft instances.
+#[derive(Debug, Default)]
+pub struct Problem {
+    /// Why the node does not write, for people.
+    reason: Mutex<Option<String>>,
+    /// The damage that a read has found. It is reported for as long as the process lives, because
+    /// nothing repairs it.
+    damage: Mutex<Option<String>>,
+    /// When a failed read was last logged.
+    failed_read: Mutex<Option<Instant>>,
+    /// The leader sent an entry that this version does not know.
+    unknown: Mutex<Option<StateError>>,
+    /// The disk is nearly full: nothing is taken that would be written.
+    full: Arc<AtomicBool>,
+}
+
+impl Problem {
+    /// Why the node does not write, if so.
+    #[must_use]
+    pub fn reason(&self) -> Option<String> {
+        let reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let full = || self.is_full().then(|| DISK_FULL.to_owned());
+        self.damage().or_else(|| reason.clone()).or_else(full)
+    }
+
+    /// Sets or clears the reason why the node does not write.
+    pub fn set(&self, reason: Option<String>) {
+        *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+
+    /// Clears the reason why the node does not write, if it is `told`.
+    pub fn clear(&self, told: &str) {
+        let mut reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        if reason.as_deref() == Some(told) {
+            *reason = None;
+        }
+    }
+
+    /// The damage that a read has found, if any.
+    #[must_use]
+    pub fn damage(&self) -> Option<String> {
+        self.damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Notes that a read of the state has failed `now`. Clients repeat it at once, so it is logged
+    /// once a minute at most.
+    pub fn note_failed_read(&self, error: &StateError, now: Instant) {
+        if error.is_damage() {
+            return self.note_damage(error);
+        }
+        let mut logged = self
+            .failed_read
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if logged.is_none_or(|logged| now - logged >= LOG_PAUSE) {
+            tracing::error!(%error, "the state cannot be read");
+            *logged = Some(now);
+        }
+    }
+
+    /// Notes damage that a read has met. The node goes on with the rest, and reports the damage.
+    fn note_damage(&self, error: &StateError) {
+        let mut damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
+        if damage.is_none() {
+            tracing::error!(%error, "the stored state is damaged");
+            *damage = Some(error.to_string());
+        }
+    }
+
+    /// Notes that the log goes on with an entry that this version does not know, so that the node
+    /// has to end. The entry is refused, so a node that cannot apply a committed entry never leads.
+    pub(super) fn note_unknown(&self, error: StateError) {
+        *self.unknown.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+    }
+
+    /// Why this version cannot be part of the cluster, if so. It is answered once.
+    #[must_use]
+    pub fn take_unknown(&self) -> Option<StartError> {
+        let unknown = self
+            .unknown
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        unknown.map(StartError::State)
+    }
+
+    /// Whether the disk is too full to take writes.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.full.load(Ordering::SeqCst)
+    }
+
+    /// Stops or resumes taking writes.
+    pub fn set_full(&self, full: bool) {
+        self.full.store(full, Ordering::SeqCst);
+    }
+
+    /// The flag behind [`Problem::is_full`], for whoever checks it at each write.
+    pub(super) fn full_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.full)
+    }
+}

@@ -1,0 +1,575 @@
+//! How every SQLite database of a node is opened: the Raft log and the state.
+//!
+//! The settings are the same for all databases:
+//!
+//! * **WAL mode, checked.** SQLite falls back to another journal mode where shared memory is
+//!   missing. The promises of that mode differ from those that this project builds on, so opening
+//!   fails instead.
+//! * **One writer connection for each file.** No statement ever waits for a lock, so `busy_timeout`
+//!   is zero. A database that answers BUSY then reveals a bug, or a second process on the same
+//!   directory. In a simulation everything runs on one thread, where waiting for a lock would last
+//!   for ever.
+//! * **No automatic checkpoints.** SQLite would run one inside the commit that crosses a threshold,
+//!   and that commit would be slow. A [`Checkpointer`] runs on a thread of its own instead. The
+//!   file of the write-ahead log is cut to [`Layout::wal_bytes`] whenever it starts over.
+//! * **Bounded memory.** The page cache and the statement cache have fixed sizes, and nothing is
+//!   memory-mapped.
+//!
+//! A database may have a checksum in each page ([`Layout::page_checksums`]).
+//!
+//! # A failed fsync
+//!
+//! The operating system reports a failed fsync once. It then marks the pages as clean: later fsyncs
+//! succeed, and the process reads bytes that never reached the disk. Whatever is written after them
+//! is lost with the next power failure, synced or not. SQLite does not help, because its recovery
+//! believes what it reads. Three rules do:
+//!
+//! * After a failed fsync no connection writes to the database
+//!   ([`DatabaseConnection::check_writable`]). Above all there is no checkpoint: the pages of the
+//!   failed one count as moved, and the next one would not move them again.
+//! * Closing a connection never checkpoints, for the same reason.
+//! * SQLite recovers a database of an earlier run from its write-ahead log. Before that,
+//!   [`Databases::rewrite_wal`] writes the log again in place and syncs it, so that what is read is
+//!   what a power failure leaves. All connections of the earlier run must be closed first: while
+//!   one is open, SQLite does not recover.
+//!
+//! The database file needs no such care. Each page that may not be on the disk is also in the
+//! write-ahead log. The log starts over only after a successful fsync of the file, and recovery
+//! treats none of its pages as moved.
+//!
+//! Apart from `rewrite_wal`, files are touched only through SQLite, so a simulated disk needs
+//! little more than a VFS.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+
+pub use super::checkpoint::{Checkpoint, Checkpointer};
+pub use super::connection::{DatabaseConnection, quick_check, set_synchronous};
+use super::connection::{FileUse, Registration};
+pub use super::database_error::DatabaseError;
+use super::free_pages::write_anew;
+use super::page_checksums::{DamagedPages, PageChecksums};
+use super::vfs::{ChecksumVfs, reserve_checksums};
+use super::wal_scan::hole;
+use crate::metrics::{DISK_SECONDS, Histogram};
+use crate::runtime::Disk;
+
+/// The databases in a node's directory, and which of them are open. Clones share that knowledge.
+#[derive(Clone, Debug)]
+pub struct Databases {
+    dir: PathBuf,
+    vfs: Option<String>,
+    damaged_pages: DamagedPages,
+    uses: Arc<Mutex<BTreeMap<&'static str, FileUse>>>,
+    commit_times: Arc<Mutex<BTreeMap<&'static str, Arc<Histogram>>>>,
+}
+
+/// The settings and tables of one database. Each layout is a constant beside the code that owns the
+/// tables.
+#[derive(Debug)]
+pub struct Layout {
+    /// File name inside the [`Databases`].
+    pub file: &'static str,
+    /// Written to the header of the file, so that a file of another program is not mistaken for
+    /// ours.
+    pub application_id: i32,
+    /// `formats[n]` is the SQL that migrates a database from format `n` to `n + 1`. An empty file
+    /// has format 0, and the number of elements is the format that this program writes.
+    pub formats: &'static [&'static str],
+    /// Size of a page in bytes. It is fixed when the file is created.
+    pub page_bytes: u32,
+    /// Size of the writer's page cache. A reader gets a quarter of it.
+    pub cache_kib: u32,
+    /// Number of prepared statements that a connection caches.
+    pub statements: usize,
+    /// The file of the write-ahead log is cut to this size when the log starts over.
+    pub wal_bytes: u32,
+    /// Whether every commit is synced before the next begins. A hole in the write-ahead log is then
+    /// reported as damage, and the log starts over whenever the database is opened.
+    pub synced: bool,
+    /// Whether the file can give free pages back in small steps. Each commit that takes a new page
+    /// then writes one page more, so this pays for large databases only.
+    pub shrinks_in_steps: bool,
+    /// Whether each page ends with a checksum, which is checked when the page is read. A file that
+    /// was created without them stays so.
+    pub page_checksums: bool,
+}
+
+/// The durability of commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Synchronous {
+    /// A commit survives a power failure.
+    Full,
+    /// A commit survives the death of the process. A power failure may undo the newest commits, but
+    /// never half of one.
+    Normal,
+}
+
+/// Behaviour of opening when the file is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenMode {
+    /// Create the database with its tables when the file is missing.
+    CreateIfMissing,
+    /// Fail when the file is missing. A database that must exist and does not may be on a volume
+    /// that is not mounted.
+    MustExist,
+}
+
+impl Databases {
+    /// The databases in `dir`. `vfs` names a VFS that is registered with SQLite; `None` means that
+    /// of the operating system.
+    #[must_use]
+    pub fn new(dir: impl Into<PathBuf>, vfs: Option<String>) -> Self {
+        Self {
+            dir: dir.into(),
+            vfs,
+            damaged_pages: DamagedPages::Refuse,
+            uses: Arc::default(),
+            commit_times: Arc::default(),
+        }
+    }
+
+    /// The same databases, read without regard to the checksums of pages. This is for the last copy
+    /// of the data: the damage may be in a part of the page that is not used.
+    #[must_use]
+    pub fn accepting_damaged_pages(self) -> Self {
+        Self {
+            damaged_pages: DamagedPages::Accept,
+            ..self
+        }
+    }
+
+    /// Writes a database anew if a page fails its checksum, and answers whether it did. The rows
+    /// are copied as they are, so only their own checksums can still tell a damaged one. Reads the
+    /// whole file, and needs free disk space of twice its content to write it.
+    ///
+    /// # Errors
+    /// When the pages make no trees, or the disk fails or is full. Nothing has changed then.
+    pub fn repair(&self, layout: &Layout) -> Result<bool, DatabaseError> {
+        let checked = |damaged_pages| {
+            let databases = Self {
+                damaged_pages,
+                ..self.clone()
+            };
+            let connection = databases.writer(layout, Synchronous::Full, OpenMode::MustExist)?;
+            quick_check(&connection, &self.path(layout.file))?;
+            Ok(connection)
+        };
+        match checked(DamagedPages::Refuse) {
+            Err(DatabaseError::Corrupt { .. }) => {}
+            intact_or_failed => return intact_or_failed.map(|_| false),
+        }
+        let connection = checked(DamagedPages::Accept)?;
+        write_anew(&connection, layout).map_err(|error| connection.error(error))?;
+        Ok(true)
+    }
+
+    /// The directory of the files.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The path of a database, as SQLite and error messages show it.
+    #[must_use]
+    pub fn path(&self, file: &str) -> String {
+        self.dir.join(file).to_string_lossy().into_owned()
+    }
+
+    pub(super) fn uses(&self) -> MutexGuard<'_, BTreeMap<&'static str, FileUse>> {
+        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How long the commits of a database took, in all the time that this process has used it.
+    /// Whoever commits notes it, because there is no clock here.
+    #[must_use]
+    pub fn commit_times(&self, layout: &Layout) -> Arc<Histogram> {
+        let times = self.commit_times.lock();
+        let mut times = times.unwrap_or_else(PoisonError::into_inner);
+        let times = times.entry(layout.file);
+        Arc::clone(times.or_insert_with(|| Arc::new(Histogram::new(DISK_SECONDS))))
+    }
+
+    /// The number of open connections to a database.
+    #[must_use]
+    pub fn open_connections(&self, layout: &Layout) -> usize {
+        self.uses().get(layout.file).map_or(0, |used| used.open)
+    }
+
+    /// The error after which the database may not be written; none if it may.
+    #[must_use]
+    pub fn ended(&self, layout: &Layout) -> Option<String> {
+        self.uses().get(layout.file)?.ended.clone()
+    }
+
+    /// Rewrites the write-ahead log in place and syncs it, so that SQLite recovers only bytes that
+    /// are on the disk. The module documentation explains why. This also lifts the ban on writes
+    /// after an earlier error. Returns the size of the log, usually a few MiB, and does nothing
+    /// when there is none.
+    ///
+    /// # Errors
+    /// When a connection is open, when the disk fails, or when a synced part of the log is missing.
+    pub fn rewrite_wal(&self, disk: &dyn Disk, layout: &Layout) -> Result<u64, DatabaseError> {
+        let open = self.open_connections(layout);
+        if open > 0 {
+            let file = self.path(layout.file);
+            return Err(DatabaseError::InUse { file, open });
+        }
+        let wal = format!("{}-wal", self.path(layout.file));
+        if layout.synced {
+            let content = disk.read(Path::new(&wal));
+            let content = content.map_err(|source| DatabaseError::Io {
+                file: wal.clone(),
+                source,
+            })?;
+            if let Some(frame) = hole(&content.unwrap_or_default()) {
+                return Err(DatabaseError::Corrupt {
+                    file: wal,
+                    detail: format!(
+                        "frame {frame} of the write-ahead log was synced and is not there"
+                    ),
+                });
+            }
+        }
+        let bytes = disk
+            .write_anew(Path::new(&wal))
+            .map_err(|source| DatabaseError::Io { file: wal, source })?;
+        self.uses().entry(layout.file).or_default().ended = None;
+        Ok(bytes)
+    }
+
+    /// Opens the only connection that writes to a database, and migrates an older format.
+    pub fn writer(
+        &self,
+        layout: &Layout,
+        synchronous: Synchronous,
+        mode: OpenMode,
+    ) -> Result<DatabaseConnection, DatabaseError> {
+        let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        flags.set(
+            OpenFlags::SQLITE_OPEN_CREATE,
+            mode == OpenMode::CreateIfMissing,
+        );
+        let connection = self.connect(layout, flags, layout.cache_kib)?;
+        let sql = |error| DatabaseError::new(&self.path(layout.file), error);
+        self.check_ours(&connection, layout, mode)?;
+        connection
+            .pragma_update(None, "page_size", layout.page_bytes)
+            .map_err(sql)?;
+        let is_new = is_empty(&connection).map_err(sql)?;
+        if is_new && layout.page_checksums {
+            reserve_checksums(&connection).map_err(sql)?;
+        }
+        if is_new && layout.shrinks_in_steps {
+            connection
+                .pragma_update(None, "auto_vacuum", "INCREMENTAL")
+                .map_err(sql)?;
+        }
+        let mode: String = connection
+            .query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))
+            .map_err(sql)?;
+        if mode != "wal" {
+            return Err(DatabaseError::NotWal {
+                file: self.path(layout.file),
+                found: mode,
+            });
+        }
+        set_synchronous(&connection, synchronous).map_err(sql)?;
+        connection
+            .pragma_update(None, "wal_autocheckpoint", 0)
+            .map_err(sql)?;
+        connection
+            .pragma_update(None, "journal_size_limit", layout.wal_bytes)
+            .map_err(sql)?;
+        lift(&connection, layout).map_err(sql)?;
+        if layout.synced {
+            connection
+                .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))
+                .inspect_err(|error| connection.forbid_writes(error))
+                .map_err(sql)?;
+        }
+        Ok(connection)
+    }
+
+    /// Opens a connection that only reads. The writer must have opened the database before.
+    pub fn reader(&self, layout: &Layout) -> Result<DatabaseConnection, DatabaseError> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let connection = self.connect(layout, flags, layout.cache_kib / 4)?;
+        self.check_ours(&connection, layout, OpenMode::MustExist)?;
+        Ok(connection)
+    }
+
+    pub(super) fn connect(
+        &self,
+        layout: &Layout,
+        flags: OpenFlags,
+        cache_kib: u32,
+    ) -> Result<DatabaseConnection, DatabaseError> {
+        let file = self.path(layout.file);
+        let registration = Registration::new(self.clone(), layout);
+        let sql = |error| DatabaseError::new(&file, error);
+        let checksums = layout.page_checksums.then(|| {
+            let checksums = PageChecksums::new(layout.page_bytes, self.damaged_pages);
+            ChecksumVfs::new(self.vfs.as_deref(), checksums)
+        });
+        let checksums = checksums.transpose().map_err(sql)?;
+        let vfs = checksums.as_ref().map(ChecksumVfs::name);
+        let opened = match vfs.or(self.vfs.as_deref()) {
+            Some(vfs) => Connection::open_with_flags_and_vfs(&file, flags, vfs),
+            None => Connection::open_with_flags(&file, flags),
+        };
+        let connection = opened.map_err(|error| match error.sqlite_error_code() {
+            Some(ErrorCode::CannotOpen) if !flags.contains(OpenFlags::SQLITE_OPEN_CREATE) => {
+                DatabaseError::Missing { file: file.clone() }
+            }
+            _ => DatabaseError::new(&file, error),
+        })?;
+        let connection = DatabaseConnection::new(connection, checksums, registration);
+        connection.busy_timeout(Duration::ZERO).map_err(sql)?;
+        connection
+            .pragma_update(None, "mmap_size", 0)
+            .map_err(sql)?;
+        connection
+            .pragma_update(None, "cache_size", -i64::from(cache_kib))
+            .map_err(sql)?;
+        connection
+            .set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)
+            .map_err(sql)?;
+        connection.set_prepared_statement_cache_capacity(layout.statements);
+        Ok(connection)
+    }
+
+    /// Checks the header without changing the file.
+    pub(super) fn check_ours(
+        &self,
+        connection: &Connection,
+        layout: &Layout,
+        mode: OpenMode,
+    ) -> Result<(), DatabaseError> {
+        let file = self.path(layout.file);
+        let header = |pragma| {
+            connection
+                .pragma_query_value(None, pragma, |row| row.get::<_, i32>(0))
+                .map_err(|error| DatabaseError::new(&file, error))
+        };
+        let (found, format, tables) = (
+            header("application_id")?,
+            header("user_version")?,
+            header("schema_version")?,
+        );
+        let known = newest_format(layout);
+        let fresh = found == 0 && format == 0 && tables == 0;
+        if fresh && mode == OpenMode::MustExist {
+            // The file is empty: its creator died before it made the tables.
+            return Err(DatabaseError::Missing { file });
+        }
+        if found != layout.application_id && !fresh {
+            return Err(DatabaseError::Foreign {
+                file,
+                found,
+                expected: layout.application_id,
+            });
+        }
+        if format > known {
+            return Err(DatabaseError::Future {
+                file,
+                found: format,
+                known,
+            });
+        }
+        Ok(())
+    }
+}
+
+fn is_empty(connection: &Connection) -> rusqlite::Result<bool> {
+    connection.pragma_query_value(None, "page_count", |row| Ok(row.get::<_, i64>(0)? == 0))
+}
+
+fn newest_format(layout: &Layout) -> i32 {
+    i32::try_from(layout.formats.len()).expect("formats are added by hand")
+}
+
+/// Runs the missing migrations. Each is one transaction together with its version number, so a
+/// crash leaves one format or the other.
+fn lift(connection: &Connection, layout: &Layout) -> rusqlite::Result<()> {
+    let format: i32 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
+    for next in format + 1..=newest_format(layout) {
+        let step = layout.formats[usize::try_from(next - 1).expect("counts from one")];
+        let id = layout.application_id;
+        connection.execute_batch(&format!("BEGIN IMMEDIATE; {step}; PRAGMA application_id = {id}; PRAGMA user_version = {next}; COMMIT"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::checkpoint::checkpoint;
+    use super::*;
+
+    const ONE: Layout = Layout {
+        file: "one.db",
+        application_id: 0x7177_7431,
+        formats: &["CREATE TABLE thing (id INTEGER PRIMARY KEY)"],
+        page_bytes: 4096,
+        cache_kib: 256,
+        statements: 8,
+        wal_bytes: 1 << 20,
+        synced: false,
+        shrinks_in_steps: false,
+        page_checksums: false,
+    };
+    const TWO: Layout = Layout {
+        formats: &[
+            ONE.formats[0],
+            "ALTER TABLE thing ADD COLUMN word TEXT NOT NULL DEFAULT 'old'",
+        ],
+        ..ONE
+    };
+
+    fn databases(dir: &tempfile::TempDir) -> Databases {
+        Databases::new(dir.path(), None)
+    }
+
+    #[test]
+    fn settings_are_what_the_module_promises() {
+        let dir = tempfile::tempdir().unwrap();
+        let connection = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
+            .unwrap();
+        let setting = |name: &str| {
+            connection
+                .query_row(&format!("PRAGMA {name}"), [], |row| {
+                    row.get::<_, rusqlite::types::Value>(0)
+                })
+                .unwrap()
+        };
+        let number = rusqlite::types::Value::Integer;
+        assert_eq!(
+            setting("journal_mode"),
+            rusqlite::types::Value::Text("wal".into())
+        );
+        assert_eq!(setting("synchronous"), number(2));
+        assert_eq!(setting("busy_timeout"), number(0));
+        assert_eq!(setting("wal_autocheckpoint"), number(0));
+        assert_eq!(setting("cache_size"), number(-256));
+        assert_eq!(setting("journal_size_limit"), number(1 << 20));
+        set_synchronous(&connection, Synchronous::Normal).unwrap();
+        assert_eq!(setting("synchronous"), number(1));
+    }
+
+    #[test]
+    fn an_older_format_is_lifted_and_keeps_its_rows() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
+            .unwrap();
+        old.execute("INSERT INTO thing VALUES (7)", []).unwrap();
+        drop(old);
+        let new = databases(&dir)
+            .writer(&TWO, Synchronous::Full, OpenMode::MustExist)
+            .unwrap();
+        let row: (i64, String) = new
+            .query_row("SELECT id, word FROM thing", [], |row| {
+                Ok((row.get(0)?, row.get(1)?))
+            })
+            .unwrap();
+        assert_eq!(row, (7, "old".to_owned()));
+    }
+
+    #[test]
+    fn a_newer_format_is_refused_by_writer_and_reader() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(
+            databases(&dir)
+                .writer(&TWO, Synchronous::Full, OpenMode::CreateIfMissing)
+                .unwrap(),
+        );
+        let refused = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::MustExist)
+            .unwrap_err();
+        assert!(
+            matches!(
+                refused,
+                DatabaseError::Future {
+                    found: 2,
+                    known: 1,
+                    ..
+                }
+            ),
+            "{refused}"
+        );
+        assert!(matches!(
+            databases(&dir).reader(&ONE),
+            Err(DatabaseError::Future { .. })
+        ));
+        assert!(refused.to_string().contains("one.db"));
+    }
+
+    #[test]
+    fn foreign_missing_and_damaged_files_are_told_apart() {
+        let dir = tempfile::tempdir().unwrap();
+        let missing = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::MustExist)
+            .unwrap_err();
+        assert!(
+            matches!(missing, DatabaseError::Missing { .. }),
+            "{missing}"
+        );
+
+        let other = Connection::open(dir.path().join("one.db")).unwrap();
+        other.execute_batch("CREATE TABLE theirs (x)").unwrap();
+        drop(other);
+        let foreign = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
+            .unwrap_err();
+        assert!(
+            matches!(foreign, DatabaseError::Foreign { .. }),
+            "{foreign}"
+        );
+
+        #[expect(clippy::disallowed_methods, reason = "the test plays a broken disk")]
+        std::fs::write(dir.path().join("one.db"), vec![7_u8; 8192]).unwrap();
+        let damaged = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
+            .unwrap_err();
+        assert!(
+            matches!(damaged, DatabaseError::Corrupt { .. }),
+            "{damaged}"
+        );
+    }
+
+    #[test]
+    fn a_damaged_page_is_found_by_the_check() {
+        let dir = tempfile::tempdir().unwrap();
+        let connection = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
+            .unwrap();
+        connection.execute_batch("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO thing SELECT i FROM n").unwrap();
+        quick_check(&connection, "one.db").unwrap();
+        let done = checkpoint(&connection).unwrap();
+        assert_eq!(done.logged, done.moved);
+        // The write-ahead log must be empty, or it would hide the damaged page.
+        let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+        emptied.unwrap();
+        drop(connection);
+        #[expect(clippy::disallowed_methods, reason = "the test plays a broken disk")]
+        {
+            let mut bytes = std::fs::read(dir.path().join("one.db")).unwrap();
+            bytes[2 * 4096..2 * 4096 + 64].fill(0xff);
+            std::fs::write(dir.path().join("one.db"), bytes).unwrap();
+        }
+        let connection = databases(&dir)
+            .writer(&ONE, Synchronous::Full, OpenMode::MustExist)
+            .unwrap();
+        let damaged = quick_check(&connection, "one.db").unwrap_err();
+        assert!(
+            matches!(damaged, DatabaseError::Corrupt { .. }),
+            "{damaged}"
+        );
+    }
+}
