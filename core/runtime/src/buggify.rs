@@ -1,11 +1,14 @@
-//! What only a simulator uses: fault points and events.
+//! What only a simulator uses: fault points, planted bugs and events.
 //!
 //! At a fault point a simulator may delay a task, fail an operation or cut the power. Fault points
 //! stand where the order of events matters and where no fault of a disk or a link would strike by
 //! itself. A name is `buggify/` followed by what has just happened.
 //!
-//! Only the simulators turn on the feature `buggify`. Without it, fault points and events compile
-//! to nothing, names included. `core/tests/buggify.rs` checks that all points use these macros.
+//! A planted bug is a line that makes the program wrong while the bug is switched on. It shows
+//! whether a harness would find the real bug. A name is `bug/` followed by what goes wrong.
+//!
+//! Only the simulators turn on the feature `buggify`. Without it, all three compile to nothing,
+//! names included. `core/tests/buggify.rs` checks that all points use these macros.
 
 use std::any::Any;
 
@@ -74,10 +77,47 @@ macro_rules! fails {
     };
 }
 
+#[cfg(feature = "buggify")]
+thread_local! {
+    static PLANTED: std::cell::RefCell<String> = const { std::cell::RefCell::new(String::new()) };
+}
+
+/// Switches on the planted bug of this name for the rest of this thread's life. A simulation has a
+/// thread of its own.
+#[cfg(feature = "buggify")]
+pub fn plant(bug: &str) {
+    PLANTED.set(bug.to_owned());
+}
+
+/// The function behind [`planted!`](crate::planted).
+#[cfg(feature = "buggify")]
+#[must_use]
+pub fn is_planted(bug: &str) -> bool {
+    PLANTED.with_borrow(|planted| planted == bug)
+}
+
+/// Whether the planted bug of this name is switched on.
+#[cfg(feature = "buggify")]
+#[macro_export]
+macro_rules! planted {
+    ($bug:literal) => {
+        $crate::buggify::is_planted($bug)
+    };
+}
+/// Whether the planted bug of this name is switched on.
+#[cfg(not(feature = "buggify"))]
+#[macro_export]
+macro_rules! planted {
+    ($bug:literal) => {
+        false
+    };
+}
+
 /// A shipped build compiles only if the points are nothing there, because a constant can neither
 /// wait nor ask a runtime.
 #[cfg(not(feature = "buggify"))]
 const _: () = {
     fault_point!("buggify/nothing.there");
     assert!(!fails!("buggify/nothing.there"));
+    assert!(!planted!("bug/nothing.there"));
 };
