@@ -92,7 +92,7 @@ impl Leadership {
             let voters = metrics.membership_config.membership().voter_ids().count();
             // A single voter is its own quorum, and acknowledges nothing to itself.
             let acked = metrics.last_quorum_acked.filter(|_| voters > 1);
-            acked.map_or(Duration::ZERO, |acked| since(&*acked))
+            acked.map_or(Duration::ZERO, |acked| since(&acked))
         });
         acked.unwrap_or(Duration::MAX)
     }
@@ -126,7 +126,7 @@ impl Leadership {
         };
         let recent = |node: &NodeId| {
             let acked = heartbeat.get(node).copied().flatten();
-            acked.is_some_and(|acked| since(&*acked) <= self.timing.heartbeat() * 2)
+            acked.is_some_and(|acked| since(&acked) <= self.timing.heartbeat() * 2)
         };
         let level = |node: &NodeId| {
             replication.get(node).copied().flatten().map(|id| id.index) == metrics.last_log_index
