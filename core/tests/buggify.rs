@@ -59,23 +59,27 @@ fn points_stand_in_the_macros_and_only_the_simulators_turn_them_on() {
     assert_eq!(names(&by_hand.replace('_', "")), (1, 0));
 
     let mut asking = Vec::new();
-    for package in fs::read_dir(root()).unwrap() {
-        let manifest = package.unwrap().path().join("Cargo.toml");
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let members = workspace.split("members = [").nth(1).unwrap();
+    let members = members.split(']').next().unwrap();
+    for folder in members.split('"').skip(1).step_by(2) {
+        let manifest = root().join(folder).join("Cargo.toml");
         if let Ok(text) = fs::read_to_string(&manifest) {
             // A test may have the name of the feature.
             let is_comment_or_name =
                 |line: &str| line.starts_with('#') || line.starts_with("name =");
+            let is_default = |line: &str| folder == "core" && line.starts_with("default =");
             let code = text.lines().filter(|line| !is_comment_or_name(line));
-            let lines =
-                code.filter(|line| line.contains("buggify") || line.starts_with("default ="));
-            let folder = manifest.parent().unwrap().file_name().unwrap().to_owned();
-            asking.extend(lines.map(|line| format!("{}: {line}", folder.to_string_lossy())));
+            let lines = code.filter(|line| line.contains("buggify") || is_default(line));
+            asking.extend(lines.map(|line| format!("{folder}: {line}")));
         }
     }
     asking.sort();
     let expected = [
+        "core/runtime: buggify = []",
         "core: buggify = [\"quorate-runtime/buggify\"]",
         "core: default = []",
+        "sim/simulator: quorate-runtime = { workspace = true, features = [\"buggify\"] }",
         "sim: quorate = { workspace = true, features = [\"buggify\"] }",
     ];
     assert_eq!(asking, expected);

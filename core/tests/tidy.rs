@@ -373,6 +373,35 @@ fn the_harness_does_not_import_what_it_judges() {
     assert_none("One bug must not hide on both sides.", &found);
 }
 
+/// Cargo rejects an import without a dependency, so the manifests decide.
+#[test]
+fn the_simulator_does_not_depend_on_the_datastore() {
+    let manifests = ["sim/simulator/Cargo.toml", "core/runtime/Cargo.toml"];
+    let mut sources = sources();
+    sources.retain(|source| manifests.contains(&source.path.as_str()));
+    assert_eq!(sources.len(), manifests.len());
+    let mut found = Vec::new();
+    for source in &sources {
+        let allowed = ["#", "name =", "quorate-runtime"];
+        let lines = source.lines();
+        let lines = lines.filter(|(_, line)| !allowed.iter().any(|start| line.starts_with(start)));
+        found.extend(places(source, lines, &["quorate", "path ="]));
+    }
+    assert_none("Other systems use the simulator alone.", &found);
+}
+
+#[test]
+fn the_example_of_the_simulator_is_short_and_imports_only_the_simulator() {
+    let mut sources = sources().into_iter();
+    let example = sources.find(|source| source.path == "sim/simulator/examples/tickets.rs");
+    let example = example.expect("the example is there");
+    assert!(example.lines().count() <= 100);
+    for (_, path) in example.imports() {
+        let allowed = ["std::", "quorate_simulator::"];
+        assert!(allowed.iter().any(|name| path.starts_with(name)), "{path}");
+    }
+}
+
 #[test]
 fn reads_never_rest_on_a_lease() {
     // A restarted follower forgets the lease that it granted, so such a read can be stale.

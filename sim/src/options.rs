@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 use crate::buggify::POINTS;
 use crate::clock::ClockError;
 use crate::disk::DiskSpeed;
-use crate::faults::{Kind, domain_of};
+use crate::faults::{FaultOptions, Kind, domain_of};
 use crate::host::HostId;
 use crate::seed::Seed;
 
@@ -230,6 +230,19 @@ impl Options {
             heartbeat: DEFAULT_HEARTBEAT,
             trimming,
             ..Self::none(nodes)
+        }
+    }
+}
+
+impl From<&Options> for FaultOptions {
+    fn from(options: &Options) -> Self {
+        Self {
+            nodes: options.nodes,
+            domains: options.domains,
+            faults: options.faults.clone(),
+            fault_every: options.fault_every,
+            fault_lasts: options.fault_lasts,
+            drift_per_million: options.drift(),
         }
     }
 }

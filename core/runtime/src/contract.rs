@@ -1,5 +1,5 @@
-//! The contract of [`Runtime`](crate::Runtime), as tests. Each implementation runs the whole [`suite`], and each
-//! case gets a new world.
+//! The contract of [`Runtime`](crate::Runtime), as tests. Each implementation runs the whole
+//! [`suite`], and each case gets a new world.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::{self as runtime, Access, Elapsed, Found, Stream, TaskEnd, timeout};
+use crate::{self as runtime, Access, Elapsed, Found, Open, Stream, TaskEnd, timeout};
 
 /// A test case. It gets the path of a directory that does not exist yet and the address of its
 /// host, and panics when the runtime breaks the contract.
@@ -45,6 +45,9 @@ pub fn suite() -> Vec<(&'static str, Case)> {
         closed_port_refuses,
         port_is_taken,
         files_are_replaced_whole,
+        open_file_is_read_and_written_at_offsets,
+        open_file_outlives_its_name,
+        missing_file_is_not_opened,
         directories_are_listed,
         lock_is_exclusive,
         wall_clock_goes_on,
@@ -225,6 +228,59 @@ async fn files_are_replaced_whole(directory: PathBuf, _: String) {
         disk.write(&directory.join("no/such/directory"), b"", Access::Public)
             .is_err()
     );
+}
+
+async fn open_file_is_read_and_written_at_offsets(directory: PathBuf, _: String) {
+    let (disk, path) = (runtime::disk(), directory.join("log"));
+    disk.create_directory(&directory).unwrap();
+    let file = disk.open(&path, Open::OrCreate).unwrap();
+    file.write_at(2, b"abcd").unwrap();
+    file.write_at(3, b"X").unwrap();
+    file.write_at(100, b"").unwrap();
+    assert_eq!(file.length().unwrap(), 6);
+    let mut buffer = [b'-'; 7];
+    assert_eq!(file.read_at(1, &mut buffer).unwrap(), 5);
+    assert_eq!(&buffer, b"\0aXcd--");
+    assert_eq!(file.read_at(100, &mut buffer).unwrap(), 0);
+    file.set_length(4).unwrap();
+    file.set_length(5).unwrap();
+    file.sync().unwrap();
+    assert_eq!(disk.read(&path).unwrap().unwrap(), b"\0\0aX\0");
+    for open in [Open::Existing, Open::OrCreate] {
+        assert_eq!(disk.open(&path, open).unwrap().length().unwrap(), 5);
+    }
+}
+
+async fn open_file_outlives_its_name(directory: PathBuf, _: String) {
+    let (disk, path) = (runtime::disk(), directory.join("log"));
+    disk.create_directory(&directory).unwrap();
+    disk.write(&path, b"old", Access::Private).unwrap();
+    let old = disk.open(&path, Open::Existing).unwrap();
+    let new = disk.open(&directory.join("next"), Open::OrCreate).unwrap();
+    disk.rename_unsynced(&directory, "next", "log").unwrap();
+    disk.sync_directory(&directory).unwrap();
+    new.write_at(0, b"new").unwrap();
+    assert_eq!(disk.list(&directory).unwrap(), ["log"]);
+    assert_eq!(disk.read(&path).unwrap().unwrap(), b"new");
+    let mut buffer = [0; 3];
+    old.read_at(0, &mut buffer).unwrap();
+    assert_eq!(&buffer, b"old");
+}
+
+async fn missing_file_is_not_opened(directory: PathBuf, _: String) {
+    let (disk, path) = (runtime::disk(), directory.join("log"));
+    let mut errors = vec![
+        disk.open(&path, Open::OrCreate).unwrap_err(),
+        disk.sync_directory(&directory).unwrap_err(),
+    ];
+    disk.create_directory(&directory).unwrap();
+    errors.push(disk.open(&path, Open::Existing).unwrap_err());
+    errors.push(disk.rename_unsynced(&directory, "log", "b").unwrap_err());
+    for error in errors {
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+    let error = disk.open(&directory, Open::OrCreate).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::IsADirectory);
 }
 
 async fn directories_are_listed(directory: PathBuf, _: String) {

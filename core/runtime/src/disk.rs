@@ -1,7 +1,11 @@
-//! The few files that a node keeps outside SQLite: identity, keys, certificates, the member view.
+//! The files that a program keeps outside SQLite.
 //!
-//! All calls block. They are rare and small. SQLite opens the databases itself, through the VFS
-//! that [`Disk::vfs`] names, so that a simulated disk serves both.
+//! Most methods of [`Disk`] handle a small file as a whole, and are durable when they return.
+//! [`Disk::open`], [`File`] and [`Disk::rename_unsynced`] leave durability to the caller, as POSIX
+//! does: bytes need [`File::sync`], and names need [`Disk::sync_directory`].
+//!
+//! All calls block. SQLite opens the databases itself, through the VFS that [`Disk::vfs`] names, so
+//! that a simulated disk serves both.
 
 use std::fmt::Debug;
 use std::io;
@@ -31,6 +35,53 @@ pub enum Found {
 
 /// An exclusive lock on a file, which is held until it is dropped or the process ends.
 pub type Lock = Box<dyn Send + Sync>;
+
+/// What [`Disk::open`] does when the file is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Open {
+    /// Fails with `NotFound`.
+    Existing,
+    /// Creates an empty file that only its owner may use (0600).
+    OrCreate,
+}
+
+/// An open file, which is closed when it is dropped. It stays usable after a rename or a removal.
+///
+/// Reads see a change at once. Until [`sync`](Self::sync) has returned, a power failure may keep
+/// all of a change, some of its sectors, a part of a sector, or nothing.
+pub trait File: Debug + Send + Sync {
+    /// Reads from `offset` and returns the number of bytes read. That number is less than the
+    /// length of `buffer` only at the end of the file.
+    ///
+    /// # Errors
+    /// When the device fails.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
+
+    /// Writes all of `bytes` at `offset`. A gap behind the former end of the file reads as zeros.
+    ///
+    /// # Errors
+    /// When the device fails or is full. Some of the bytes may have been written.
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// The length in bytes.
+    ///
+    /// # Errors
+    /// When the device fails.
+    fn length(&self) -> io::Result<u64>;
+
+    /// Truncates the file, or extends it with zeros.
+    ///
+    /// # Errors
+    /// When the device fails or is full.
+    fn set_length(&self, length: u64) -> io::Result<()>;
+
+    /// Makes the content and the length durable (fsync), but not the name.
+    ///
+    /// # Errors
+    /// When the device fails. Reads still see the unsynced bytes, but no later sync makes them
+    /// durable unless they are written again.
+    fn sync(&self) -> io::Result<()>;
+}
 
 /// The disk of a machine.
 pub trait Disk: Debug + Send + Sync + 'static {
@@ -78,6 +129,26 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// # Errors
     /// When the file exists and cannot be removed.
     fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Opens a file for reading and writing, and keeps its content. The name of a new file is
+    /// durable only after [`sync_directory`](Self::sync_directory).
+    ///
+    /// # Errors
+    /// When the file cannot be opened or created.
+    fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn File>>;
+
+    /// Renames a file within `directory` atomically, and replaces the target. A power failure may
+    /// undo the rename until [`sync_directory`](Self::sync_directory) has returned.
+    ///
+    /// # Errors
+    /// When the file cannot be renamed.
+    fn rename_unsynced(&self, directory: &Path, from: &str, to: &str) -> io::Result<()>;
+
+    /// Makes the names in a directory durable (fsync), but not the content of its files.
+    ///
+    /// # Errors
+    /// When the directory is missing, or the device fails.
+    fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
     /// The sorted names in a directory.
     ///

@@ -14,7 +14,7 @@
 //! | `task.rs` | [`Task`]: a handle on a spawned future |
 //! | `worker.rs` | [`Worker`] and [`blocking`]: jobs that block a thread |
 //! | `net.rs` | [`Stream`] and [`Listener`] |
-//! | `disk.rs` | [`Disk`]: the files outside SQLite |
+//! | `disk.rs` | [`Disk`] and [`File`]: the files outside SQLite |
 //! | `buggify.rs` | fault points and events, which only a simulator uses |
 //! | `watch.rs` | a watch channel that wakes its receivers in order |
 //! | `tokio.rs` | the production runtime |
@@ -44,7 +44,7 @@ use std::time::Duration;
 
 pub use buggify::{is_observed, observe};
 pub use clock::{Instant, WallTime};
-pub use disk::{Access, Disk, Found, Lock};
+pub use disk::{Access, Disk, File, Found, Lock, Open};
 pub use futures_util::future::BoxFuture;
 pub use net::{Listener, Stream};
 pub use task::{Task, TaskEnd, TaskHandle, spawn, spawn_detached};

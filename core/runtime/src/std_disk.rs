@@ -1,4 +1,4 @@
-//! The operating system's file system, for the few files outside SQLite.
+//! The operating system's file system, for the files outside SQLite.
 //!
 //! This is the only file of the library that uses `std::fs`, except for the sockets in `tokio.rs`.
 #![expect(
@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::disk::{Access, Disk, Found, Lock};
+use super::disk::{Access, Disk, File, Found, Lock, Open};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +114,25 @@ impl Disk for StdDisk {
         }
     }
 
+    fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn File>> {
+        let file = fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(open == Open::OrCreate)
+            .truncate(false)
+            .mode(0o600)
+            .open(path)?;
+        Ok(Box::new(StdFile(file)))
+    }
+
+    fn rename_unsynced(&self, directory: &Path, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(directory.join(from), directory.join(to))
+    }
+
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        fs::File::open(directory)?.sync_all()
+    }
+
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let mut names = fs::read_dir(directory)?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
@@ -194,6 +213,45 @@ impl Disk for StdDisk {
             .open(path)?;
         file.try_lock().map_err(io::Error::from)?;
         Ok(Box::new(file))
+    }
+}
+
+/// An open file of the operating system.
+#[derive(Debug)]
+struct StdFile(fs::File);
+
+impl File for StdFile {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buffer.len() {
+            match self
+                .0
+                .read_at(&mut buffer[filled..], offset + filled as u64)
+            {
+                Ok(0) => break,
+                Ok(length) => filled += length,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all_at(bytes, offset)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.0.set_len(length)
+    }
+
+    /// Calls fdatasync, which covers the length and leaves out the timestamps.
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_data()
     }
 }
 

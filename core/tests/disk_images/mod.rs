@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::runtime::std_disk::StdDisk;
 use quorate::runtime::tokio::TokioRuntime;
-use quorate::runtime::{self, Access, Disk, Entered, Found, Lock, WallTime};
+use quorate::runtime::{self, Access, Disk, Entered, File, Found, Lock, Open, WallTime};
 
 thread_local! {
     /// A wrong time that overrides the wall clock on this thread.
@@ -121,6 +121,21 @@ impl Disk for ImagingDisk {
     fn write_anew(&self, path: &Path) -> io::Result<u64> {
         take_image(path);
         StdDisk.write_anew(path)
+    }
+
+    /// Takes no copies at the writes to the open file.
+    fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn File>> {
+        take_image(path);
+        StdDisk.open(path, open)
+    }
+
+    fn rename_unsynced(&self, directory: &Path, from: &str, to: &str) -> io::Result<()> {
+        take_image(directory);
+        StdDisk.rename_unsynced(directory, from, to)
+    }
+
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        StdDisk.sync_directory(directory)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {

@@ -2,9 +2,8 @@
 //! linked only once for them.
 //!
 //! Most tests run over both engines. `cluster`, `members`, `leases`, `watches`, `faults`,
-//! `intruders` and `damage` test whole clusters. `determinism` repeats runs. `links`, `disk` and
-//! `failed_sync` test what is simulated below the nodes. `contract` checks that the simulated
-//! runtimes behave as the production runtime does.
+//! `intruders` and `damage` test whole clusters. `determinism` repeats runs. `failed_sync` tests
+//! the databases of a node on a disk whose fsync fails.
 
 use std::time::Duration;
 
@@ -16,18 +15,8 @@ use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
-/// Makes two tests of each function, one for each engine. With a runner, as in
-/// `over_both_engines![runner: functions]`, the functions are arguments of the runner, which is
-/// generic over the engine.
+/// Makes two tests of each function, one for each engine.
 macro_rules! over_both_engines {
-    ($runner:ident: $($story:ident),* $(,)?) => {
-        mod madsim {
-            $( #[test] fn $story() { super::$runner::<quorate_sim::engine::Madsim>(super::$story); } )*
-        }
-        mod turmoil {
-            $( #[test] fn $story() { super::$runner::<quorate_sim::engine::Turmoil>(super::$story); } )*
-        }
-    };
     ($($story:ident),* $(,)?) => {
         mod madsim {
             $( #[test] fn $story() { super::$story::<quorate_sim::engine::Madsim>(); } )*
@@ -39,15 +28,12 @@ macro_rules! over_both_engines {
 }
 
 mod cluster;
-mod contract;
 mod damage;
 mod determinism;
-mod disk;
 mod failed_sync;
 mod faults;
 mod intruders;
 mod leases;
-mod links;
 mod members;
 mod watches;
 

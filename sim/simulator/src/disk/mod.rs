@@ -1,0 +1,285 @@
+//! A disk that fails: the files of one simulated machine, and SQLite's access to them.
+//!
+//! # What survives
+//!
+//! A process sees its writes at once. Only a sync makes them *durable*: bytes by a sync of their
+//! file, names by a sync of their directory. When the power goes, all other changes have happened
+//! wholly, partly or not at all, as [`CrashMode`] and the seed decide. This is all that POSIX
+//! promises. A real file system often keeps more, but a program that relies on that is wrong.
+//!
+//! A disk can also lie and break ([`DiskFaults`]). Writes are acknowledged and lost, or land
+//! elsewhere, bits are wrong, and reads, writes and syncs fail. The bytes of a failed sync never
+//! become durable, although later syncs succeed: the kernel reports the error once and forgets the
+//! dirty pages.
+//!
+//! # The crash
+//!
+//! First [`Disk::cut_power`] makes every operation fail, and then the program's tasks are dropped,
+//! so that no destructor writes. A *fuse* cuts the power at exactly the n-th write, sync or rename
+//! from now. [`Disk::restart`] decides which unsynced changes survive, and begins a new generation.
+//! Every call of a handle from an older generation fails, even if its task still runs.
+//!
+//! # Time
+//!
+//! Nothing here waits. Operations add up the time that they would have taken, and the runtime's
+//! blocking call asks [`Disk::take_owed`] how long to sleep.
+//!
+//! # Files
+//!
+//! `file_image` holds the bytes of a file with their undo records, and `image` the names of files.
+//! Every operation passes `state`, which has the fuse, the faults and the counters. `power` says
+//! without a lock whether the disk has power. `lock` holds SQLite's locks and shared memory, and
+//! `handle` is an open file. `vfs` has SQLite's C functions over a handle, which are the only
+//! unsafe code of this crate. `files` and `open_file` implement the runtime's `Disk` and `File`.
+//! `faults` names what can go wrong.
+
+mod faults;
+mod file_image;
+mod files;
+mod handle;
+mod image;
+mod lock;
+mod open_file;
+mod power;
+mod state;
+mod vfs;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+pub use self::faults::{
+    CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Impairment, ImpairmentId, Rate, Reach,
+};
+pub use self::file_image::SECTOR;
+pub use self::files::{FileLock, Mount};
+pub use self::image::Image;
+pub use self::state::{DiskUse, WallClock};
+pub(crate) use self::vfs::seed_sqlite;
+
+use self::faults::Condition;
+use self::power::Power;
+use self::state::State;
+use self::vfs::Registration;
+use crate::outages::Outages;
+use crate::seed::Seed;
+use crate::sync::guard;
+
+/// The disk of one simulated machine. All clones are the same disk.
+#[derive(Clone)]
+pub struct Disk {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    state: Mutex<State>,
+    power: Arc<Power>,
+    registration: Registration,
+}
+
+impl Disk {
+    /// An empty disk without faults. All its decisions follow from `seed`.
+    #[must_use]
+    pub fn new(seed: Seed) -> Self {
+        // SQLite's list of file systems is global to the real process, in which several simulations
+        // may run at once.
+        static DISKS: AtomicU64 = AtomicU64::new(0);
+        let name = format!("quorate-sim-{}", DISKS.fetch_add(1, Ordering::Relaxed));
+        let state = State::new(seed);
+        let inner = Arc::new_cyclic(|weak| Inner {
+            power: Arc::clone(&state.power),
+            state: Mutex::new(state),
+            registration: Registration::new(&name, weak.clone()),
+        });
+        Self { inner }
+    }
+
+    /// The name of the file system to open a database with. It is valid as long as the disk lives.
+    #[must_use]
+    pub fn vfs(&self) -> &str {
+        self.inner.registration.name()
+    }
+
+    /// The disk as the machine's present process sees it.
+    #[must_use]
+    pub fn mount(&self) -> Mount {
+        Mount::new(Arc::clone(&self.inner))
+    }
+
+    /// Sets the clock that SQLite's `now` reads.
+    pub fn set_clock(&self, clock: WallClock) {
+        guard(&self.inner.state).clock = Some(clock);
+    }
+
+    /// Sets where the disk reports that its power is gone.
+    pub(crate) fn set_outages(&self, outages: Outages) {
+        self.inner.power.set_outages(outages);
+    }
+
+    /// Begins an impairment. Other impairments continue.
+    #[must_use]
+    pub fn begin(&self, impairment: Impairment) -> ImpairmentId {
+        guard(&self.inner.state).alter(|condition| condition.begin(impairment))
+    }
+
+    /// Ends one impairment, and no other. Nothing happens if a heal has ended it already.
+    pub fn end(&self, impairment: ImpairmentId) {
+        guard(&self.inner.state).alter(|condition| condition.end(impairment));
+    }
+
+    /// Sets how often operations go wrong, until a heal.
+    pub fn set_faults(&self, faults: DiskFaults) {
+        guard(&self.inner.state).alter(|condition| condition.faults = faults);
+    }
+
+    /// Sets how long operations take while nothing is wrong.
+    pub fn set_speed(&self, speed: DiskSpeed) {
+        guard(&self.inner.state).alter(|condition| condition.speed = speed);
+    }
+
+    /// How many bytes are stored.
+    #[must_use]
+    pub fn stored(&self) -> u64 {
+        guard(&self.inner.state).image.used()
+    }
+
+    /// Sets how many bytes fit, until a heal. Without a number there is no limit.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        guard(&self.inner.state).alter(|condition| condition.capacity = bytes);
+    }
+
+    /// Delays the next operation by `time`.
+    pub fn stall(&self, time: Duration) {
+        guard(&self.inner.state).stall += time;
+    }
+
+    /// Plans a power cut: `operations` more writes, syncs and renames succeed, and the next one
+    /// fails. `None` cancels the plan.
+    pub fn set_fuse(&self, operations: Option<u64>) {
+        guard(&self.inner.state).fuse = operations;
+    }
+
+    /// Cuts the power now.
+    pub fn cut_power(&self) {
+        guard(&self.inner.state).cut();
+    }
+
+    /// Whether the power is on.
+    #[must_use]
+    pub fn is_powered(&self) -> bool {
+        self.inner.power.is_on()
+    }
+
+    /// Turns the power on again. `mode` says which unsynced changes survive. If the power is on, it
+    /// is cut first.
+    pub fn restart(&self, mode: CrashMode) {
+        guard(&self.inner.state).crash(mode);
+    }
+
+    /// Ends the process on a machine that keeps its power. Nothing written is lost, but locks and
+    /// handles are gone.
+    pub fn end_process(&self) {
+        let mut state = guard(&self.inner.state);
+        if state.power.is_on() {
+            state.image.close_all();
+            state.begin_life();
+        }
+    }
+
+    /// Removes everything, as if the disk were replaced. The machine must be down.
+    pub fn wipe(&self) {
+        let mut state = guard(&self.inner.state);
+        state.image = Image::default();
+        state.count(DiskFault::Wiped);
+        state.begin_life();
+    }
+
+    /// The content that would survive if the power went now, without any unsynced change.
+    #[must_use]
+    pub fn save(&self) -> Image {
+        let mut image = guard(&self.inner.state).image.clone();
+        // This mode draws no random number, so any generator will do.
+        image.crash(CrashMode::Nothing, &mut Seed::new(0).rng());
+        image
+    }
+
+    /// Puts an older image back. The machine must be down.
+    pub fn restore(&self, image: Image) {
+        let mut state = guard(&self.inner.state);
+        state.image = image;
+        state.count(DiskFault::StaleImage);
+        state.begin_life();
+    }
+
+    /// Ends all faults and the limit of space, and cancels a planned power cut. The disk keeps its
+    /// speed.
+    pub fn heal(&self) {
+        let mut state = guard(&self.inner.state);
+        state.alter(Condition::heal);
+        state.fuse = None;
+        state.stall = Duration::ZERO;
+    }
+
+    /// The names of all files that are not empty, in order.
+    #[must_use]
+    pub fn files(&self) -> Vec<String> {
+        let state = guard(&self.inner.state);
+        let filled = state
+            .image
+            .contents()
+            .filter(|(_, bytes)| !bytes.is_empty());
+        filled.map(|(path, _)| path.to_owned()).collect()
+    }
+
+    /// Flips `bits` stored bits of a file for good. Returns how many were flipped.
+    pub fn rot(&self, path: &str, bits: u32) -> u32 {
+        let mut state = guard(&self.inner.state);
+        let State { image, rng, .. } = &mut *state;
+        let Some(file) = image.find(path).and_then(|inode| image.file_mut(inode)) else {
+            return 0;
+        };
+        let turned = (0..bits).filter(|_| file.rot(rng).is_some()).count();
+        for _ in 0..turned {
+            state.count(DiskFault::BitRot);
+        }
+        u32::try_from(turned).expect("no more than were asked for")
+    }
+
+    /// The time that operations took since the last call.
+    #[must_use]
+    pub fn take_owed(&self) -> Duration {
+        std::mem::take(&mut guard(&self.inner.state).owed)
+    }
+
+    /// The time that operations took since the last call, if it is at least `least`. A shorter time
+    /// is kept for the next call.
+    #[must_use]
+    pub fn take_owed_from(&self, least: Duration) -> Option<Duration> {
+        let mut state = guard(&self.inner.state);
+        (state.owed >= least).then(|| std::mem::take(&mut state.owed))
+    }
+
+    /// How often each fault struck.
+    #[must_use]
+    pub fn fired(&self) -> Fired {
+        guard(&self.inner.state).fired.clone()
+    }
+
+    /// How much the disk was used.
+    #[must_use]
+    pub fn used(&self) -> DiskUse {
+        guard(&self.inner.state).used
+    }
+
+    /// A digest of all names and of the content that the process sees.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let state = guard(&self.inner.state);
+        let mut hash = crate::trace::Digest::new();
+        for (path, content) in state.image.contents() {
+            hash.update(path.as_bytes());
+            hash.update(content);
+        }
+        hash.value()
+    }
+}

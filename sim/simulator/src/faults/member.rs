@@ -1,0 +1,22 @@
+//! Actions of operators while other things fail: members join, leave, are restarted and have to
+//! lead.
+//!
+//! These actions are no failures, and a `World` knows machines but no members. So the simulator
+//! only schedules them, and the harness of a system carries them out.
+
+use crate::host::HostId;
+
+/// Something that an operator does to a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberChange {
+    /// A machine without a member joins the cluster with a token of its own.
+    Join,
+    /// A member leaves in order.
+    Leave(HostId),
+    /// A member dies for good and is removed by force.
+    Remove(HostId),
+    /// A member is stopped in order and started again, as for a new version.
+    Restart(HostId),
+    /// Leadership is transferred to a member.
+    Lead(HostId),
+}

@@ -1,0 +1,46 @@
+//! How a world learns that a machine has lost its power. The loss happens inside the machine: at a
+//! write, or at a fault point.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use crate::sync::guard;
+
+/// Where the disks of a world report that their power is gone. All clones are the same place.
+#[derive(Clone, Default)]
+pub struct Outages {
+    inner: Arc<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    happened: AtomicBool,
+    waiting: Mutex<Option<Waker>>,
+}
+
+impl Outages {
+    /// Reports an outage.
+    pub(crate) fn tell(&self) {
+        self.inner.happened.store(true, Ordering::SeqCst);
+        if let Some(waiting) = guard(&self.inner.waiting).take() {
+            waiting.wake();
+        }
+    }
+
+    /// Whether there was an outage since the last call.
+    pub(crate) fn take(&self) -> bool {
+        self.inner.happened.swap(false, Ordering::SeqCst)
+    }
+
+    /// Ready if there was an outage since the last call. Otherwise the next outage wakes the
+    /// caller.
+    pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        *guard(&self.inner.waiting) = Some(context.waker().clone());
+        if self.take() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+}
