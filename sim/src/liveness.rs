@@ -2,7 +2,7 @@
 //!
 //! It is not enough that all nodes are equal, because they can be equally old. A cluster has
 //! converged when all of this is true: every node runs and knows the same leader and the same
-//! members, no node reports impairment, no joint configuration is left, every node has applied what
+//! members, no node reports a problem, no joint configuration is left, every node has applied what
 //! was ever applied, all states are equal, and a new write succeeds.
 
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub struct NodeStatus {
     /// Why the node does not write, if it does not.
     pub impairment: Option<String>,
     /// The digest of the node's state, with the index up to which it covers the log. Nothing if the
-    /// node was not asked or did not answer.
+    /// node was not asked or did not respond.
     pub digest: Option<(u64, String)>,
 }
 
@@ -118,7 +118,7 @@ pub enum NotYet {
         /// The highest index that any node has applied.
         wanted: u64,
     },
-    /// A node did not answer with a digest of its state.
+    /// A node did not respond with a digest of its state.
     NoDigest(HostId),
     /// Two digests cover different entries, so that the states could not be compared.
     NotLevel(HostId, HostId),
@@ -164,11 +164,11 @@ impl fmt::Display for NotYet {
     }
 }
 
-/// Whether nodes have converged, when the entry `wanted` was applied somewhere. The caller tries a
-/// new write itself.
+/// Whether the nodes have converged, given that some node has applied the entry `wanted`. The
+/// caller tries a new write itself.
 ///
 /// # Errors
-/// With the first reason why they have not.
+/// Returns the first reason why the nodes have not converged.
 pub fn converged(nodes: &[NodeStatus], wanted: u64) -> Result<(), NotYet> {
     let Some(first) = nodes.first() else {
         return Ok(());
@@ -204,11 +204,11 @@ pub fn converged(nodes: &[NodeStatus], wanted: u64) -> Result<(), NotYet> {
     Ok(())
 }
 
-/// Whether all states are equal. Each node that keeps a state must have answered with a digest that
-/// covers the same entries: states that were not compared do not count as equal.
+/// Whether all states are equal. Each node that keeps a state must have responded with a digest
+/// that covers the same entries: states that were not compared do not count as equal.
 ///
 /// # Errors
-/// With the first reason why they are not.
+/// Returns the first reason why the states are not equal.
 pub fn states_equal(nodes: &[NodeStatus]) -> Result<(), NotYet> {
     let mut first: Option<(HostId, &(u64, String))> = None;
     for node in nodes.iter().filter(|node| node.keeps_log) {

@@ -3,8 +3,8 @@
 //! A *swarm* run does not have a little of every fault. The seed first draws which faults exist at
 //! all, and then how often they strike. Runs without partitions find what partitions hide, and the
 //! other way round. The seed also draws the speeds of disks and links, because several bugs show
-//! only when one disk or one link is slower than the rest. It draws how soon a log is cut short as
-//! well: at production's length no run would see a snapshot.
+//! only when one disk or one link is slower than the rest. The seed also draws how soon a log is
+//! trimmed, because at production's length no run would see a snapshot.
 
 use std::fmt;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct Options {
     pub standbys: usize,
     /// The heartbeat, from which all of Raft's times follow.
     pub heartbeat: Duration,
-    /// When a log is cut short.
+    /// When a log is trimmed.
     pub trimming: Trimming,
     /// The kinds of faults that may strike, each with its weight.
     pub faults: Vec<(Kind, u32)>,
@@ -55,7 +55,7 @@ pub struct Options {
     pub fault_lasts: Duration,
     /// The largest drift of a clock, in millionths.
     pub drift_per_million: i32,
-    /// Whether the named points of core strike.
+    /// Whether the fault points of core strike.
     pub buggify: bool,
 }
 
@@ -105,8 +105,8 @@ impl Options {
     }
 
     /// In some clusters in which no member leaves, machines get empty disks. A member that has left
-    /// could not make up for a lost disk. This is a stream of its own, so that the other options do
-    /// not depend on it.
+    /// could not make up for a lost disk. The choice has a random stream of its own, so that the
+    /// other options do not depend on it.
     fn wipes(seed: Seed) -> Option<(Kind, u32)> {
         let mut rng = seed.labelled("wipes").rng();
         rng.random_bool(0.3)
@@ -128,8 +128,8 @@ impl Options {
         let mut rng = seed.labelled("options").rng();
         let mut faults: Vec<(Kind, u32)> = Vec::new();
         for kind in Kind::SURVIVABLE {
-            // Both are drawn for each kind, so that a kind that is added at the end changes nothing
-            // before it.
+            // Both values are drawn for each kind, so that adding a kind at the end does not change
+            // the earlier draws.
             let (taken, weight) = (rng.random_bool(0.5), rng.random_range(1..=8));
             if taken {
                 faults.push((kind, weight));
@@ -148,8 +148,8 @@ impl Options {
             fault_every: every,
             fault_lasts: lasts,
             drift_per_million: drift,
-            // These have streams of their own, so that what was drawn before does not depend on
-            // them.
+            // These options have random streams of their own, so that the earlier draws do not
+            // depend on them.
             clocks: Self::clocks(nodes, seed),
             domains: [0, 0, 0, 2, 3][seed.labelled("domains").rng().random_range(0..5)],
             standbys: [0, 1, 3][seed.labelled("standbys").rng().random_range(0..3)],
@@ -167,14 +167,14 @@ impl Options {
         }
     }
 
-    /// The largest drift of a drifting clock, in millionths. A smaller drift than this least one
-    /// would not show.
+    /// The largest drift of a drifting clock, in millionths. It is at least 1,000, because a
+    /// smaller drift would not show.
     #[must_use]
     pub fn drift(&self) -> i32 {
         self.drift_per_million.max(1_000)
     }
 
-    /// The names of all counts that a fault of the run, or a named point, can raise.
+    /// The names of all counts that a fault of the run, or a fault point, can raise.
     pub fn strikes(&self) -> impl Iterator<Item = &'static str> {
         let kinds = self.faults.iter().flat_map(|(kind, _)| kind.strikes());
         let points = POINTS.iter().filter(|_| self.buggify);

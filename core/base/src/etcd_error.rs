@@ -128,7 +128,7 @@ etcd_errors! {
 }
 
 impl EtcdError {
-    /// The error with this text. A node uses it to recognise the answer of another node.
+    /// The error with this text. A node uses it to recognise the response of another node.
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|error| error.text() == text)
     }

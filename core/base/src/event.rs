@@ -1,6 +1,6 @@
 //! Events that a node reports to a simulator, which checks them against what the node promises.
 //!
-//! In production the calls compile to nothing.
+//! In production the calls that report them compile to nothing.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub enum Event {
         /// The last purged entry.
         to: (u64, u64),
     },
-    /// Entries are applied and answered.
+    /// Entries are applied, and their responses are about to be sent.
     Applied {
         /// The last entry.
         last: (u64, u64),
@@ -56,9 +56,9 @@ pub enum Event {
         /// The last entry that the snapshot covers.
         last: (u64, u64),
     },
-    /// The node has no use for its log any more, because of its role, and begins to delete it.
+    /// The node's role no longer needs a log, and the node begins to delete it.
     LogGivenUp,
-    /// A membership configuration is applied. It was in force since it was appended.
+    /// A membership configuration is applied. It has been in force since it was appended.
     Configured {
         /// The entry with the configuration.
         at: (u64, u64),
@@ -108,7 +108,7 @@ pub enum Event {
         /// The term in which its leader saw it expire; `None` when a client revoked it.
         expired_in: Option<u64>,
     },
-    /// The time that a lease has left was written down. Every node reports the same for the same
+    /// The time that a lease has left was checkpointed. Every node reports the same for the same
     /// entry.
     LeaseCheckpointed {
         /// The entry's index.

@@ -37,8 +37,8 @@ number!(
     "{:x}"
 );
 number!(
-    /// The epoch of a cluster. It grows when a survivor of a lost quorum goes on alone, so that the
-    /// two sides never mix.
+    /// The epoch of a cluster. It grows when a survivor of a lost quorum continues alone, so that
+    /// the two sides never mix.
     Epoch(u64),
     "{}"
 );

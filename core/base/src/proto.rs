@@ -78,7 +78,7 @@ pub use quorate::peer::v1 as peer;
 /// The stored and replicated messages.
 pub use quorate::store::v1 as store;
 
-/// Without the lines: they hold the token.
+/// Omits the join lines, because they hold the token.
 impl fmt::Debug for admin::AddNodeReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AddNodeReply")
@@ -90,7 +90,7 @@ impl fmt::Debug for admin::AddNodeReply {
     }
 }
 
-/// Without the seed, which is the cluster's signing key.
+/// Omits the seed, which is the cluster's signing key.
 impl fmt::Debug for join::SignerHandOver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SignerHandOver").finish_non_exhaustive()

@@ -1,8 +1,8 @@
-//! What only a simulator uses: fault points, planted bugs and events.
+//! Hooks that only a simulator uses: fault points, planted bugs and events.
 //!
 //! At a fault point a simulator may delay a task, fail an operation or cut the power. Fault points
-//! stand where the order of events matters and where no fault of a disk or a link would strike by
-//! itself. A name is `buggify/` followed by what has just happened.
+//! are placed where the order of events matters and where no fault of a disk or a link would strike
+//! by itself. A name is `buggify/` followed by what has just happened.
 //!
 //! A planted bug is a line that makes the program wrong while the bug is switched on. It shows
 //! whether a harness would find the real bug. A name is `bug/` followed by what goes wrong.
@@ -113,8 +113,8 @@ macro_rules! planted {
     };
 }
 
-/// A shipped build compiles only if the points are nothing there, because a constant can neither
-/// wait nor ask a runtime.
+/// A shipped build compiles only if the macros expand to nothing there, because a constant can
+/// neither wait nor call a runtime.
 #[cfg(not(feature = "buggify"))]
 const _: () = {
     fault_point!("buggify/nothing.there");

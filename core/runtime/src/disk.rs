@@ -111,8 +111,8 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// length, and does nothing when it does not exist.
     ///
     /// This repairs a file after a failed fsync: what is read may then differ from what is on the
-    /// disk, and no later fsync changes that. A crash in between leaves each byte as it was on the
-    /// disk or as it was read. It needs no free space.
+    /// disk, and no later fsync changes that. A crash during the rewrite leaves each byte as it was
+    /// on the disk or as it was read. The rewrite needs no free space.
     ///
     /// # Errors
     /// When the file cannot be read, written or synced.
@@ -179,7 +179,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Free space for files below `directory`, in bytes.
     ///
     /// # Errors
-    /// When the file system does not say.
+    /// When the file system does not report it.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
 
     /// Makes `path` a file with `bytes` allocated bytes, which can be given back when the disk is

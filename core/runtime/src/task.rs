@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 
 use crate::{BoxFuture, current};
 
-/// Starts a task of the current machine. Dropping the handle lets the task run on.
+/// Starts a task of the current machine. Dropping the handle leaves the task running.
 pub fn spawn<F>(future: F) -> Task<F::Output>
 where
     F: Future + Send + 'static,

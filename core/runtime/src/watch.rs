@@ -26,9 +26,9 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Keeps the waker of a receiver at its place, or behind all others if it has none. Returns the
-    /// waker that was there before, which must be dropped after the lock is released: with it a
-    /// task may end that waits here too.
+    /// Stores the waker of a receiver at its place in the queue, or at the end if the receiver has
+    /// no place. Returns the previous waker. The caller must drop that waker after releasing the
+    /// lock, because dropping it may end a task that waits on this channel too.
     fn keep(&mut self, place: &mut Option<u64>, waker: &Waker) -> Option<Waker> {
         if let Some(place) = place
             && let Some(kept) = self.wakers.get_mut(place)
@@ -42,8 +42,8 @@ impl Waiting {
     }
 }
 
-/// The place of a waiting receiver in the queue. It is given up when the receiver stops waiting.
-/// Otherwise the waker would keep the memory of an ended task until the next change.
+/// The place of a waiting receiver in the queue. The place is given up when the receiver stops
+/// waiting. Otherwise the waker would keep the memory of an ended task until the next change.
 struct WakerSlot<'s, T> {
     shared: &'s Shared<T>,
     number: Option<u64>,

@@ -17,7 +17,8 @@ pub async fn blocking<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'stati
     result.take()
 }
 
-/// Starts a worker, which is a thread in production. Tools show the first 15 bytes of `name`.
+/// Starts a worker, which is a dedicated thread in production. Tools show the first 15 bytes of
+/// `name`.
 #[must_use]
 pub fn worker(name: &str) -> Worker {
     Worker(current().worker(name))

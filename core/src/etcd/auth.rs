@@ -28,7 +28,8 @@ use crate::proto::store::{AuthDisable, Caller, PasswordChange, UserAdd, command:
 use crate::runtime;
 use crate::state::ROOT;
 
-/// The text of etcd's error for a password of a user who has none. It has no code of its own.
+/// The text of etcd's error when a password is given for a user without one. The error has no gRPC
+/// code of its own.
 const NO_PASSWORD: &str = "auth: authentication failed, password was given for no password user";
 /// The error of etcd when its nodes verify tokens and sign none.
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
@@ -39,7 +40,7 @@ async fn change<B: Backend>(backend: &B, body: Body) -> Result<Option<ResponseHe
     Ok(header(backend, backend.revision()))
 }
 
-/// Generates the calls that are one command and have an answer with nothing but a header.
+/// Generates the calls that consist of one command and whose response has only a header.
 macro_rules! changes {
     ($($call:ident: $request:ty => $body:expr, $response:ident;)+) => {
         $(pub(super) async fn $call<B: Backend>(
@@ -64,7 +65,7 @@ changes! {
     role_revoke_permission: AuthRoleRevokePermissionRequest => Body::RoleRevokePermission, AuthRoleRevokePermissionResponse;
 }
 
-/// Answers everybody, as etcd does.
+/// Responds to every caller, as etcd does.
 pub(super) async fn status<B: Backend>(
     backend: &B,
     _: AuthStatusRequest,
@@ -79,7 +80,7 @@ pub(super) async fn status<B: Backend>(
 }
 
 /// Exchanges a password for a token. The token names the auth revision at which the password was
-/// right, so a password that is changed meanwhile makes it invalid.
+/// right, so a password that is changed meanwhile invalidates the token.
 pub(super) async fn authenticate<B: Backend>(
     backend: &B,
     request: AuthenticateRequest,
@@ -198,7 +199,7 @@ pub(super) async fn role_get<B: Backend>(
     let auth = backend.auth();
     let role = auth.role(&request.role).ok_or(EtcdError::RoleNotFound)?;
     let perm = if role.name == ROOT {
-        // As etcd shows a right to everything.
+        // This is how etcd shows a right to everything.
         vec![Permission {
             perm_type: Type::Readwrite.into(),
             key: bytes::Bytes::new(),

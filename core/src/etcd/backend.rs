@@ -1,4 +1,4 @@
-//! The interface between the etcd services and a node. With a small one, the services can be tested
+//! The interface between the etcd services and a node. It is small, so the services can be tested
 //! without Raft.
 
 use std::future::Future;
@@ -21,11 +21,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Users, roles and their rights, as this node has applied them.
     fn auth(&self) -> Arc<Auth>;
 
-    /// Checks that the client may do something. A node by itself may do everything; the one that
-    /// the services get knows the client (`guard.rs`).
+    /// Checks that the client may do something. A bare node permits everything. The services get a
+    /// wrapper that knows the client (`guard.rs`).
     ///
     /// # Errors
-    /// etcd's error when it may not.
+    /// etcd's error when the client lacks the right.
     fn permits(
         &self,
         _needs: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
@@ -40,14 +40,14 @@ pub trait Backend: Send + Sync + 'static {
     /// The owner of a token; `None` if it is not valid.
     fn token_owner(&self, token: &str) -> Option<Caller>;
 
-    /// Runs the hashing of a password, which takes long, where it blocks nothing else. A few run at
-    /// a time, and the others wait.
+    /// Runs the slow hashing of a password on a thread where it blocks nothing else. A few hashes
+    /// run at a time, and the others wait.
     fn hashing<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + Send;
 
-    /// Replicates a command from any node, and returns the answer of the state machine.
+    /// Replicates a command from any node, and returns the response of the state machine.
     ///
     /// Once the command may have been proposed, it is never proposed again
     /// ([`ProposeError::Unknown`]).
@@ -91,8 +91,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Completes when this node has had no leader for longer than an election takes.
     fn leader_lost(&self) -> impl Future<Output = ()> + Send;
 
-    /// Has the leader renew a lease. Returns its time to live in seconds, or `None` if there is no
-    /// such lease.
+    /// Asks the leader to renew a lease. Returns its time to live in seconds, or `None` if there is
+    /// no such lease.
     fn renew_lease(
         &self,
         id: LeaseId,
@@ -111,7 +111,7 @@ pub trait Backend: Send + Sync + 'static {
     /// All leases, from this node's state.
     fn leases(&self) -> impl Future<Output = Result<Vec<Lease>, ReadError>> + Send;
 
-    /// The cluster and the member that answer.
+    /// The cluster and the member that respond.
     fn identity(&self) -> Identity;
 
     /// The term as this node knows it.
@@ -126,7 +126,7 @@ pub trait Backend: Send + Sync + 'static {
     /// The members as this node knows them.
     fn members(&self) -> impl Future<Output = Result<Vec<Member>, EtcdError>> + Send;
 
-    /// Takes a member out of the cluster, and returns when it is out.
+    /// Removes a member from the cluster, and returns when the removal is done.
     fn remove_member(&self, id: NodeId) -> impl Future<Output = Result<(), EtcdError>> + Send;
 
     /// The state of this node.
@@ -152,7 +152,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Begins a copy of this node's keyspace as a file of etcd.
     fn export(&self) -> impl Future<Output = Result<Export, ReadError>> + Send;
 
-    /// Reads on in such a copy: see [`Export::advance`].
+    /// Reads the next part of an export: see [`Export::advance`].
     fn advance(
         &self,
         export: Export,
@@ -161,7 +161,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Transfers leadership to a voter whose log is as long as the leader's.
     fn move_leader(&self, to: NodeId) -> impl Future<Output = Result<(), EtcdError>> + Send;
 
-    /// Adds what only the node can say of itself to the page `/metrics`.
+    /// Adds the node's own metrics to the page `/metrics`.
     fn write_metrics(&self, page: &mut Exposition) -> impl Future<Output = ()> + Send {
         let _ = page;
         std::future::ready(())
@@ -173,7 +173,7 @@ pub trait Backend: Send + Sync + 'static {
 pub enum History {
     /// A span of changes.
     Changes(Changes),
-    /// The past is gone below this revision.
+    /// History below this revision is compacted.
     Compacted(Revision),
 }
 
@@ -189,7 +189,7 @@ impl From<Changes> for History {
     }
 }
 
-/// The cluster and the member that answer.
+/// The cluster and the member that respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
@@ -203,9 +203,9 @@ pub struct Identity {
 pub struct NodeStatus {
     /// Size of the state database's file, in bytes.
     pub database_bytes: u64,
-    /// The part of it that holds data.
+    /// The part of the file that holds data.
     pub database_bytes_in_use: u64,
-    /// The largest size that it may have. Zero for no limit.
+    /// The largest size that the database may have. Zero for no limit.
     pub database_bytes_quota: u64,
     /// The index of the last log entry.
     pub last_index: u64,
@@ -217,8 +217,8 @@ pub struct NodeStatus {
     pub problems: Vec<String>,
 }
 
-/// The reason why the state machine did not answer a proposal. All but [`Self::Unknown`] mean that
-/// it never takes effect.
+/// The reason why a proposal got no response from the state machine. All variants but
+/// [`Self::Unknown`] mean that the proposal never takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Too many proposals are in flight.
@@ -236,8 +236,8 @@ pub enum ProposeError {
     /// The node is going down.
     #[error("the node is stopping")]
     Stopped,
-    /// It may or may not take effect: the deadline passed, the leader changed, or the connection to
-    /// the leader broke.
+    /// The proposal may or may not take effect: the deadline passed, the leader changed, or the
+    /// connection to the leader broke.
     #[error("the outcome is unknown")]
     Unknown,
 }
@@ -267,7 +267,7 @@ pub enum BarrierError {
     /// The leader lost its quorum or its leadership during the call.
     #[error("the leader changed")]
     LeaderChanged,
-    /// No quorum answered in time.
+    /// No quorum responded in time.
     #[error("no quorum answered in time")]
     NoQuorum,
     /// This node did not apply the needed entries in time.

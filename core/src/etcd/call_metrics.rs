@@ -72,7 +72,8 @@ impl CallMetrics {
         Arc::new(Self(METHODS.iter().map(method).collect()))
     }
 
-    /// Counts a call that begins. None for an unknown method: a stranger could name any number.
+    /// Counts the start of a call. Returns None for an unknown method, because a stranger could
+    /// otherwise create any number of metrics.
     pub(super) fn begin(self: &Arc<Self>, path: &str) -> Option<Call> {
         let method = Method::find(path)?;
         self.0[method].started.increment();
@@ -139,7 +140,7 @@ fn labels(method: &Method) -> [(&'static str, &'static str); 3] {
     ]
 }
 
-/// A call in progress. One that is dropped before its end was given up by the client.
+/// A call in progress. A call that is dropped before its end was cancelled by the client.
 pub(super) struct Call {
     metrics: Arc<CallMetrics>,
     method: usize,
@@ -177,7 +178,8 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // Without the clock, which a task cannot read while its simulated node ends.
+        // No duration is recorded, because a task cannot read the clock while its simulated node
+        // ends.
         if !self.has_ended {
             self.metrics.0[self.method].ended[CANCELED].increment();
         }

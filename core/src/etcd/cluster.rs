@@ -1,8 +1,9 @@
 //! The Cluster service: the members.
 //!
 //! A machine joins with a key of its own and with a token, which etcd's `MemberAdd` does not have.
-//! Addresses and roles are the members' and the cluster's own business. So three of these calls
-//! answer how it is done here. As in etcd, whoever may use the client port may remove a member.
+//! Members announce their own addresses, and the cluster assigns the roles. So three of these calls
+//! return an error that explains how it is done here. As in etcd, a client that may use the client
+//! port may remove a member.
 
 use tonic::Status;
 
@@ -53,8 +54,9 @@ pub(super) async fn member_add<B: Backend>(
     Err(Status::failed_precondition(HOW_TO_JOIN))
 }
 
-/// Takes a member out of the cluster, and returns when it is out. Its vote goes to another member
-/// first, which may take longer than the client waits. The removal goes on then.
+/// Removes a member from the cluster, and returns when the removal is done. The member's vote goes
+/// to another member first, which may take longer than the client waits. The removal continues in
+/// that case.
 pub(super) async fn member_remove<B: Backend>(
     backend: &B,
     request: MemberRemoveRequest,

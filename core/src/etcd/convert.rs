@@ -42,7 +42,7 @@ pub(super) fn rejected(rejection: &Rejection) -> Status {
         Rejection::Auth(error) => *error,
         Rejection::NoSpace => EtcdError::NoSpace,
         Rejection::Corrupt => EtcdError::Corrupt,
-        // etcd has no error for this one, so it has a text of its own.
+        // etcd has no error for this rejection, so the text is our own.
         other => return Status::failed_precondition(format!("etcdserver: {other}")),
     };
     error.into()
@@ -61,9 +61,9 @@ pub(super) fn read_failed(error: ReadError) -> Status {
     match error {
         ReadError::Rejected(rejection) => rejected(&rejection),
         ReadError::TooLong => Status::resource_exhausted(format!("etcdserver: {error}")),
-        // Raft is being restarted here. Another node can answer.
+        // Raft is being restarted here. Another node can respond.
         ReadError::State(StateError::Closed) => EtcdError::Stopped.into(),
-        // Another node can answer. The log has the error already, and clients try again at once.
+        // Another node can respond. The error was logged already, and clients retry at once.
         ReadError::State(error) => {
             tracing::debug!(%error, "a read failed");
             EtcdError::Stopped.into()

@@ -1,6 +1,6 @@
-//! Downgrades. etcd prepares its data for the version before. This store has one version of its
-//! data, which no earlier one reads, so every target is refused. Clients hear etcd's errors. As in
-//! etcd, a cancellation succeeds when there is nothing to cancel.
+//! Downgrades. etcd prepares its data for the previous version. No earlier version reads this
+//! store's data, so every target is refused with etcd's errors. As in etcd, a cancellation succeeds
+//! when there is nothing to cancel.
 
 use tonic::Status;
 

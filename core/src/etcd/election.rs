@@ -39,7 +39,7 @@ pub(super) async fn campaign<B: Backend>(
         lease: place.lease,
     };
     if said != value {
-        // The caller came back with something else to say.
+        // The caller has campaigned again with another value.
         let header = say(backend.as_ref(), &leader, value).await?;
         place.has_written(header.as_ref());
     }
@@ -51,7 +51,7 @@ pub(super) async fn campaign<B: Backend>(
     })
 }
 
-/// Changes what a candidate says.
+/// Changes the value that a candidate publishes.
 async fn say<B: Backend>(
     backend: &B,
     leader: &LeaderKey,
@@ -119,7 +119,7 @@ fn no_leader_key() -> Status {
     Status::unknown("\"leader\" field must be provided")
 }
 
-/// Tells each leader, and each change of what it says.
+/// Streams each new leader, and each change of the leader's value.
 pub(super) fn observe<B: Backend>(
     backend: Arc<B>,
     request: &LeaderRequest,
@@ -149,7 +149,7 @@ struct Observer<B> {
     seen: Option<Revision>,
     /// The key of the leader at that revision.
     leader: Option<Bytes>,
-    /// The revision of what was told last.
+    /// The revision of the last response.
     told: Revision,
 }
 
@@ -174,7 +174,7 @@ impl<B: Backend> Observer<B> {
     async fn after_next_change(&mut self) -> Result<(Option<KeyValue>, Revision), Status> {
         let (backend, name) = (self.backend.as_ref(), &self.name);
         let is_awaited = |event: &Event| match &self.leader {
-            // Candidates that come and go behind the leader change nothing.
+            // Candidates that come and go in the queue behind the leader change nothing.
             Some(leader) => event.kv.as_ref().is_some_and(|kv| kv.key == *leader),
             None => is_changed(name, event),
         };

@@ -1,9 +1,9 @@
 //! Authentication and authorization of clients.
 //!
-//! Every call of the dispatch names the [`Right`] that it takes, and gets the node only as a
-//! [`Guarded`] one. It names the client in each command, so that the state machine checks the
-//! command, and checks each read itself. A new method of [`Backend`] does not compile until this
-//! file says what it takes.
+//! Every call of the dispatch names the [`Right`] that it requires, and gets the node only wrapped
+//! in [`Guarded`]. The wrapper names the client in each command, so that the state machine checks
+//! the command. It checks each read itself. A new method of [`Backend`] does not compile until this
+//! file says which right the method requires.
 //!
 //! While authentication is off, everybody may do everything.
 
@@ -46,12 +46,13 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// As etcd, a request is judged by its token if it has one, and otherwise by its certificate.
+    /// As in etcd, a request is judged by its token if it has one, and otherwise by its
+    /// certificate.
     pub(super) fn new(peer: &impl ProvenUser, headers: &HeaderMap) -> Self {
         let token = TOKEN_HEADERS.iter().find_map(|name| headers.get(*name));
         Self {
-            // A token that is no text is a wrong one. As in etcd, programs that speak HTTP may put
-            // the word before it that is usual there.
+            // A token that is not text is invalid. As in etcd, HTTP clients may put `Bearer` before
+            // the token.
             token: token.map(|token| {
                 let token = token.to_str().unwrap_or_default();
                 token.strip_prefix("Bearer ").unwrap_or(token).to_owned()
@@ -70,9 +71,9 @@ impl Claim {
     }
 }
 
-/// Lets a client use a node within its rights. While authentication is off the client is named all
-/// the same: it may be on where a command is applied, and it may be turned on while a stream is
-/// open.
+/// Lets a client use a node within its rights. The client is named even while authentication is
+/// off. Authentication may be on when a command is applied, and it may be turned on while a stream
+/// is open.
 ///
 /// # Errors
 /// etcd's error when the client is not authenticated or has no right to make the call.
@@ -91,8 +92,8 @@ pub(super) async fn admit<B: Backend>(
     let mut caller = claim.caller(backend.as_ref());
     let mut judged = judge(&backend.auth(), &caller, right);
     if judged.is_err() && backend.read_barrier().await.is_ok() {
-        // Nobody is refused because this node is behind: with its rights, or with the member that
-        // has signed the token.
+        // A client must not be refused only because this node lags. The node may not have applied
+        // the client's rights yet, or the admission of the token's signer.
         caller = claim.caller(backend.as_ref());
         judged = judge(&backend.auth(), &caller, right);
     }
@@ -129,7 +130,7 @@ fn rights<'a>(
 ) -> Result<Rights<'a>, EtcdError> {
     let caller = caller.as_ref().map_err(|error| *error)?;
     auth.rights(caller.as_ref()).map_err(|error| match error {
-        // A new password ends the tokens of the old one.
+        // A new password invalidates the tokens of the old one.
         EtcdError::AuthOldRevision => EtcdError::InvalidAuthToken,
         error => error,
     })
@@ -143,7 +144,7 @@ pub(super) struct Guarded<B> {
 }
 
 impl<B: Backend> Guarded<B> {
-    /// Checks the rights of the client, and returns by which users and roles that was done.
+    /// Checks the rights of the client, and returns the users and roles that the check used.
     fn check(
         &self,
         needs: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
@@ -189,7 +190,7 @@ impl<B: Backend> Backend for Guarded<B> {
         let checked = self.check(|rights| rights.read(&key, &end))?;
         let answer = self.backend.range(request, total).await?;
         if !Arc::ptr_eq(&checked, &self.backend.auth()) {
-            // The right may have been taken away before something that the answer has was written.
+            // The right may have been revoked before some of the data in the response was written.
             self.check(|rights| rights.read(&key, &end))?;
         }
         Ok(answer)
@@ -199,7 +200,7 @@ impl<B: Backend> Backend for Guarded<B> {
         self.backend.current_revision().await
     }
 
-    /// Reading the keys of a lease takes the right to read each of them.
+    /// Reading the keys of a lease requires the right to read each of them.
     async fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
         let keys = self.backend.lease_keys(id).await?;
         self.check(|rights| keys.iter().try_for_each(|key| rights.read(key, b"")))?;
@@ -217,7 +218,7 @@ impl<B: Backend> Backend for Guarded<B> {
         Ok(leases)
     }
 
-    /// Renewing a lease takes the right to write each of its keys.
+    /// Renewing a lease requires the right to write each of its keys.
     async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, EtcdError> {
         if !self.is_free() {
             let keys = self.backend.lease_keys(id).await;
@@ -229,12 +230,12 @@ impl<B: Backend> Backend for Guarded<B> {
 
     // The methods below reveal no keys, or their callers check the permissions.
 
-    /// Whoever sends changes to a client asks [`Backend::permits`] first.
+    /// A caller that sends changes to a client must check [`Backend::permits`] first.
     fn feed(&self) -> Option<Feed> {
         self.backend.feed()
     }
 
-    /// Whoever sends changes to a client asks [`Backend::permits`] first.
+    /// A caller that sends changes to a client must check [`Backend::permits`] first.
     async fn history(&self, first: Revision) -> Result<History, ReadError> {
         self.backend.history(first).await
     }

@@ -34,7 +34,7 @@ async fn status<B: Backend>(backend: &B) -> HealthCheckResponse {
     }
 }
 
-/// Tells the status at once, and again whenever it has changed.
+/// Sends the status at once, and again whenever it has changed.
 pub(super) fn watch<B: Backend>(
     backend: Arc<B>,
     service: &str,

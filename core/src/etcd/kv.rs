@@ -1,6 +1,6 @@
 //! The KV service: range, put, delete, transactions and compaction.
 //!
-//! Each call checks its request in etcd's order, so that a request with two faults gets etcd's
+//! Each call checks its request in etcd's order, so that a request with two mistakes gets etcd's
 //! error. First come checks of the request itself, then of its size, then of the state. Writes are
 //! proposed once. Reads are linearizable unless they are marked `serializable`.
 

@@ -1,7 +1,7 @@
 //! `Lease`: a time to live that keys can share.
 //!
-//! Grants and revocations are commands in the log. The leader alone counts the time, so a renewal
-//! and the time that is left are asked of it, from whichever node.
+//! Grants and revocations are commands in the log. The leader alone counts the time, so every node
+//! asks the leader to renew a lease or to report the time that is left.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub(super) async fn grant<B: Backend>(
     }
 }
 
-/// An id that no lease has, very nearly certainly: positive, as etcd's are.
+/// A random lease id, which almost certainly is unused. It is positive, like etcd's ids.
 pub(super) fn free_id() -> i64 {
     i64::try_from(runtime::random() >> 1).map_or(1, |id| id.max(1))
 }
@@ -75,10 +75,10 @@ pub(super) async fn revoke<B: Backend>(
     }
 }
 
-/// Each request renews one lease. An unknown lease has a time to live of 0 in the answer.
+/// Each request renews one lease. An unknown lease has a time to live of 0 in the response.
 ///
-/// Unlike a watch, the stream does not end when the node hears no leader. A node whose disk stands
-/// still hears none, and can still pass renewals on.
+/// Unlike a watch, the stream does not end when the node hears no leader. A node whose disk stalls
+/// hears no leader, but can still forward renewals.
 pub(super) fn keep_alive<B: Backend>(
     backend: Arc<B>,
     requests: Messages<LeaseKeepAliveRequest>,

@@ -37,7 +37,8 @@ pub(super) async fn reply<B: Backend>(
     if is_current {
         request.revision = summary.header.as_ref().map_or(0, |header| header.revision);
     }
-    // The header of this second read may have another length, so that of the first one is sent.
+    // The header of this second read may have another length, so the header of the first read is
+    // sent.
     let keys = pieces(backend, request).map_ok(|piece| {
         Part::Fields(RangeResponse {
             kvs: piece.kvs,

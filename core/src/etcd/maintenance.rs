@@ -17,7 +17,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::store::command::Body;
 
-/// Only this node answers, whatever the state of the cluster, because operators look here when
+/// Only this node responds, whatever the state of the cluster, because operators look here when
 /// nothing else works.
 pub(super) async fn status<B: Backend>(
     backend: &B,
@@ -51,8 +51,8 @@ pub(super) async fn status<B: Backend>(
     })
 }
 
-/// Lists, raises or ends alarms. Those of a full disk and of a damaged database follow the actual
-/// state of a node, so they end with their cause and not by hand.
+/// Lists, raises or ends alarms. The alarms of a full disk and of a damaged database follow the
+/// actual state of a node, so they end with their cause and not by hand.
 pub(super) async fn alarm<B: Backend>(
     backend: &B,
     request: AlarmRequest,
@@ -62,11 +62,11 @@ pub(super) async fn alarm<B: Backend>(
     if request.action() == AlarmAction::Get {
         alarms.retain(|alarm| wanted == AlarmType::None || alarm.alarm() == wanted);
     } else {
-        // A command without a user counts as the cluster's own, so the right is checked here, by
-        // the newest users.
+        // A command without a user counts as the cluster's own, so the right is checked here,
+        // against the newest users and roles.
         backend.read_barrier().await.map_err(EtcdError::from)?;
         backend.permits(to_everything)?;
-        // etcd answers with the alarm that is raised, or that was and is not any more.
+        // etcd responds with the alarm that was raised or ended.
         let changed = AlarmMember {
             member_id,
             alarm: wanted.into(),

@@ -1,4 +1,4 @@
-//! The page `/metrics`: what the services count, and what the node says of itself.
+//! The page `/metrics`: what the services count, and the node's own metrics.
 //!
 //! Names that begin with `etcd_` mean what they mean in etcd, so that its dashboards and alerts
 //! work. Names that begin with `quorate_` are ours. `core/docs/dashboard.json` shows both.
@@ -60,7 +60,7 @@ fn write_server(page: &mut Exposition, backend: &impl Backend) {
     version.add(&[("cluster_version", minor)], 1);
 }
 
-/// The size of the database. Without a database there is none.
+/// Writes the size of the database. A node without a database writes nothing.
 async fn write_database(page: &mut Exposition, backend: &impl Backend) {
     let Ok(node) = backend.status().await else {
         return;

@@ -27,7 +27,7 @@ pub(super) fn not_found() -> Response<Body> {
     text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
 }
 
-/// Answers the request for a page that this file [`serves`].
+/// Responds to the request for a page that this file [`serves`].
 pub(super) async fn serve<B: Backend>(
     backend: &B,
     method: &Method,
@@ -62,13 +62,14 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
-    /// Not one of etcd's. Its node looks healthy while its watchers hear nothing.
+    /// A check that etcd lacks. Without it a node could look healthy while its watchers get no
+    /// events.
     WatchFeed,
 }
 
-/// A process that fails these should be restarted.
+/// A process that fails these checks should be restarted.
 const LIVE: &[Check] = &[Check::SerializableRead];
-/// A process that fails these should get no clients.
+/// A process that fails these checks should get no clients.
 const READY: &[Check] = &[
     Check::DataCorruption,
     Check::SerializableRead,
@@ -144,7 +145,7 @@ async fn report<B: Backend>(backend: &B, checks: &[Check], query: &str) -> Respo
 
 /// The older page: one result for all checks, as JSON.
 async fn health<B: Backend>(backend: &B, query: &str) -> Response<Body> {
-    // etcd calls this JSON plain text.
+    // etcd sends this JSON with the content type of plain text.
     match unwell::<B>(backend, query).await {
         Ok(()) => text(
             StatusCode::OK,
@@ -196,7 +197,7 @@ async fn barrier<B: Backend>(backend: &B) -> Result<(), String> {
 
 /// Whether watchers are told everything that this node has applied.
 fn watch_feed<B: Backend>(backend: &B) -> Result<(), String> {
-    // The feed has a change before the revision says so.
+    // The feed gets a change before the applied revision advances.
     let applied = backend.revision();
     let feed = backend
         .feed()
@@ -229,7 +230,7 @@ fn alarm<B: Backend>(backend: &B, kind: AlarmType) -> Option<&'static str> {
     raised.then(|| kind.as_str_name())
 }
 
-/// The names and values of a query. None that is used here needs escapes.
+/// The names and values of a query. No parameter that is used here needs unescaping.
 fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
     query
         .split('&')

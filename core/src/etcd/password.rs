@@ -2,7 +2,7 @@
 
 use bcrypt::{HashParts, Version};
 
-/// The cost of a hash: 2 to this power rounds, as in etcd. One takes about 50 ms of CPU.
+/// The cost of a hash: 2 to this power rounds, as in etcd. One hash takes about 50 ms of CPU.
 const COST: u32 = 10;
 
 /// The highest cost of a hash that is verified. Anybody may try to log in, and at bcrypt's own
@@ -12,7 +12,7 @@ const HIGHEST_COST: u32 = 16;
 /// The longest password in bytes. bcrypt ignores the rest.
 pub(super) const LONGEST: usize = 72;
 
-/// The text of etcd's error for a longer one.
+/// The text of etcd's error for a longer password.
 pub(super) const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 /// Hashes a password with a random salt.
@@ -21,7 +21,7 @@ pub(super) fn hash(password: &str, salt: [u8; 16]) -> Vec<u8> {
     hashed.format_for_version(Version::TwoA).into_bytes()
 }
 
-/// Whether a hash is that of this password. An empty hash is that of none.
+/// Whether `hash` is the hash of this password. An empty hash matches no password.
 pub(super) fn is_right(password: &str, hash: &[u8]) -> bool {
     let hash = std::str::from_utf8(hash).unwrap_or_default();
     let cost = hash.parse().map(|parts: HashParts| parts.get_cost());

@@ -1,8 +1,9 @@
 //! The queue under `Lock` and `Election`.
 //!
 //! Each waiting client has a key below the name, attached to a lease. The oldest key belongs to the
-//! owner. When the owner deletes its key, or its lease expires, the next one is the oldest. Clients
-//! of etcd build the same queue by themselves, so both kinds of clients can wait in one.
+//! owner. When the owner deletes its key, or its lease expires, the next key becomes the oldest.
+//! Clients of etcd build the same queue by themselves, so both kinds of clients can wait in the
+//! same queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,15 +33,16 @@ use crate::transport::UNCOUNTED_BYTES;
 /// The time to live of a lease that is granted for a caller without one, in seconds, as in etcd.
 const OWN_LEASE: i64 = 60;
 
-/// How often and with which pauses a place is given up, if the cluster has no leader at first.
+/// The number of attempts to give up a place, and the backoff between them. The cluster may have no
+/// leader at first.
 const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How many bytes of changes are read from the feed at a time.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// A place in the queue. Dropped before [`Place::keep`], it is given up, because its client no
-/// longer waits.
+/// A place in the queue. If it is dropped before [`Place::keep`], the place is given up, because
+/// its client no longer waits.
 pub(super) struct Place<B: Backend> {
     backend: Arc<B>,
     name: Bytes,
@@ -52,15 +54,15 @@ pub(super) struct Place<B: Backend> {
     modified: i64,
     /// The lease that the key is attached to.
     pub(super) lease: i64,
-    /// The header of the answer to the transaction that took the place.
+    /// The header of the response to the transaction that took the place.
     pub(super) header: Option<ResponseHeader>,
-    /// Whether nobody was before the caller when it took the place.
+    /// Whether the queue was empty when the caller took the place.
     is_first: bool,
     is_kept: bool,
 }
 
-/// Rejects large requests: a call that waits for its turn would keep others out of the memory for
-/// requests.
+/// Rejects large requests. A call may wait long for its turn, and would hold memory that other
+/// requests need.
 pub(super) fn check_brief(bytes: &[u8]) -> Result<(), Status> {
     if bytes.len() > UNCOUNTED_BYTES {
         return Err(uncoded(EtcdError::RequestTooLarge.into()));
@@ -72,7 +74,7 @@ pub(super) fn check_brief(bytes: &[u8]) -> Result<(), Status> {
 fn keys(name: &Bytes) -> RangeRequest {
     RangeRequest {
         key: [name, &b"/"[..]].concat().into(),
-        // The first key behind the prefix.
+        // The first key after the prefix.
         range_end: [name, &b"0"[..]].concat().into(),
         ..RangeRequest::default()
     }
@@ -243,7 +245,7 @@ impl<B: Backend> Place<B> {
         Ok((place, value))
     }
 
-    /// Waits until all earlier clients have left the queue. Returns the head of the answer.
+    /// Waits until all earlier clients have left the queue. Returns the header of the response.
     pub(super) async fn wait(&mut self) -> Result<Option<ResponseHeader>, Status> {
         if self.is_first {
             return Ok(self.header);
@@ -313,7 +315,7 @@ impl<B: Backend> Drop for Place<B> {
             failure: Vec::new(),
         };
         drop(runtime::spawn(async move {
-            // After the last attempt the lease ends the place.
+            // After the last attempt the place is left to expire with its lease.
             for _ in 0..ATTEMPTS {
                 if txn(backend.as_ref(), request.clone()).await.is_ok() {
                     return;

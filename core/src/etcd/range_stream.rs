@@ -19,7 +19,7 @@ use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use crate::state::{ReadError, Total, validate};
 
-/// The texts of etcd, which has no other error with this code.
+/// The texts of etcd's errors. etcd has no other error with this code.
 const NO_ORDER: &str = "RangeStream does not support custom sort orders";
 const NO_FILTERS: &str = "RangeStream does not support revision filters";
 
@@ -38,7 +38,7 @@ pub(super) async fn range_stream<B: Backend>(
     if !request.serializable {
         backend.read_barrier().await.map_err(EtcdError::from)?;
     }
-    // A refusal is the answer to the call, not the end of a stream that has begun.
+    // A refusal is the response to the call, not the end of a stream that has begun.
     backend.permits(|rights| rights.read(&request.key, &request.range_end))?;
     Ok(
         pieces(backend, request).map_ok(|piece| RangeStreamResponse {
@@ -70,8 +70,8 @@ pub(super) fn pieces<B: Backend>(
 /// Only keys in table order can be sent as they are read. Clients react to this error with a plain
 /// range.
 pub(super) fn check_order(request: &RangeRequest) -> Result<(), Status> {
-    // Without an order, any other target means ascending. etcd takes such a request, sorts each
-    // piece, and so loses and repeats keys.
+    // Without a sort order, any target other than the key means ascending. etcd takes such a
+    // request, sorts each piece, and so loses and repeats keys.
     if request.sort_target() != SortTarget::Key || request.sort_order() == SortOrder::Descend {
         return Err(Status::unimplemented(NO_ORDER));
     }
@@ -108,7 +108,7 @@ impl<B: Backend> Pieces<B> {
             limit: if whole { self.request.limit } else { limit },
             ..self.request.clone()
         };
-        // Counting takes a look at each key that is left.
+        // Counting has to visit every remaining key.
         let total = match self.first {
             None => Total::Counted,
             Some(_) => Total::Unknown,
@@ -123,8 +123,8 @@ impl<B: Backend> Pieces<B> {
         self.left = self.left.map(|left| left - sent);
         let done = whole || !response.more || self.left == Some(0);
         if done {
-            // The client starts its watch behind this revision, so it must not be newer than the
-            // keys.
+            // The client starts its watch after this revision, so the revision must not be newer
+            // than the keys.
             response.header = header(self.backend.as_ref(), revision);
             response.count = count;
             return Ok((response, None));
@@ -152,7 +152,7 @@ impl<B: Backend> Pieces<B> {
     }
 }
 
-/// Reads a piece. It has a single key if the keys are far larger than its limit expects.
+/// Reads a piece. The piece has a single key if the keys are far larger than its limit expects.
 pub(super) async fn read_piece<B: Backend>(
     backend: &B,
     mut request: RangeRequest,
@@ -166,7 +166,7 @@ pub(super) async fn read_piece<B: Backend>(
     }
 }
 
-/// The start of the next piece: the smallest key behind the last one of a response.
+/// The start of the next piece: the smallest key after the last key of a response.
 pub(super) fn behind(response: &RangeResponse) -> Option<Bytes> {
     let last = response.kvs.last()?;
     Some([&last.key[..], &[0]].concat().into())
@@ -176,7 +176,7 @@ pub(super) fn behind(response: &RangeResponse) -> Option<Bytes> {
 pub(super) fn next_piece(response: &RangeResponse) -> i64 {
     let bytes = response.encoded_len().max(1);
     let keys = response.kvs.len().saturating_mul(PIECE_BYTES) / bytes;
-    // At most four times as many as before, because the next ones may be larger.
+    // At most four times as many keys as before, because the next keys may be larger.
     let keys = keys.min(response.kvs.len() * 4).max(1);
     i64::try_from(keys).unwrap_or(i64::MAX)
 }

@@ -1,8 +1,8 @@
 //! Read-only transactions. They are served like a range and bypass the log.
 //!
-//! All of it is read at one revision, the node's revision at the start. If compaction removes that
-//! revision meanwhile, the transaction starts again. A range that asks for an old revision itself
-//! gets the error, as everywhere.
+//! The whole transaction is read at one revision, the node's revision at the start. If compaction
+//! removes that revision meanwhile, the transaction starts again. A range that asks for an old
+//! revision itself gets the error, as everywhere.
 
 use std::cmp::Ordering;
 

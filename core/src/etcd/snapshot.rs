@@ -1,9 +1,9 @@
 //! `Snapshot`: the keyspace of this node as a file of etcd.
 //!
-//! `etcdctl snapshot save` writes the messages into a file. The last one is the SHA-256 of all
-//! others. Each part is read when the client has taken the one before, so a slow client costs no
-//! memory, and writes go on meanwhile. Only the deletion of compacted history waits, so a
-//! client that stops reading loses its snapshot.
+//! `etcdctl snapshot save` writes the messages into a file. The last message is the SHA-256 of all
+//! others. Each part is read when the client has taken the previous part, so a slow client costs no
+//! memory, and writes go on meanwhile. Only the deletion of compacted history waits, so a client
+//! that stops reading is disconnected.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::etcd_file::Export;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::runtime;
 
-/// How long a client may take nothing.
+/// How long a client may go without reading.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Most bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Any node answers from its own state, also when the cluster has no quorum.
-/// `slot` counts the stream among those that are open.
+/// Any node responds from its own state, also when the cluster has no quorum. `slot` counts the
+/// stream among the open streams.
 pub(super) async fn snapshot<B: Backend>(
     backend: Arc<B>,
     slot: OwnedSemaphorePermit,

@@ -2,8 +2,8 @@
 //!
 //! A stream has no task of its own. It does its work when the client can take another response, so
 //! a client that reads slowly is held back and costs no memory. Watchers that are up to date are
-//! served from the [`Feed`](crate::state::Feed), the others from history, in turns: one that begins
-//! far in the past does not delay the rest of its stream.
+//! served from the [`Feed`](crate::state::Feed), the others from history, in turns. A watcher that
+//! begins far in the past does not delay the rest of its stream.
 //!
 //! A stream never ends silently. It ends with an error when this node stops, when its state is
 //! replaced, and, if the client asked for a leader, when the node has lost its leader.
@@ -70,11 +70,11 @@ struct WatchStream<B> {
     /// `None` when the client has sent its last request.
     requests: Option<Messages<WatchRequest>>,
     leader: Leader,
-    /// `None` before the first watcher: then nothing has to be collected.
+    /// `None` before the first watcher, so that the feed collects nothing.
     subscription: Option<Subscription>,
     watchers: Watchers,
     delivery: Option<Delivery>,
-    /// The lanes take turns when both have watchers that are due.
+    /// The feed and history take turns when both have watchers that are due.
     history_is_next: bool,
     /// The newest revision when the client last asked for progress.
     asked_at: Option<Revision>,

@@ -82,7 +82,7 @@ pub(super) struct StreamMetrics {
 impl StreamMetrics {
     /// Notes that `watchers` were sent everything up to `reached`.
     pub(super) fn note_progress(&self, watchers: usize, reached: Revision) {
-        // Before the watchers: none of them counts as behind by all revisions.
+        // The revision is set before the count, so that no watcher appears to lag by all revisions.
         self.progress.reached.set(reached.0);
         self.note_watchers(watchers);
     }

@@ -1,8 +1,8 @@
 //! The watchers of one stream: which events each of them still has to get.
 //!
-//! Pure: a watcher knows the first revision that it has not been sent, and a [`Delivery`] moves the
-//! watchers over a span of changes. Every watcher gets all events of a revision in one response,
-//! unless it asked for fragments, and no event twice.
+//! This module is pure. A watcher knows the first revision that it has not been sent, and a
+//! [`Delivery`] moves the watchers over a span of changes. Every watcher gets all events of a
+//! revision in one response, unless it asked for fragments, and no event twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl WatchBudget {
     }
 }
 
-/// Takes bytes of a budget, if it has so many left.
+/// Takes bytes of a budget, if that many are left.
 fn take(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
     let bytes = u32::try_from(bytes).ok()?;
     Arc::clone(budget).try_acquire_many_owned(bytes).ok()
@@ -109,8 +109,8 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Whether to keep the changes until the client has read a response, which it may never do.
-    /// Without memory for them, they are read again for the next watcher.
+    /// Whether to keep the changes until the client has read a response, which may never happen.
+    /// Without memory in the budget, the changes are read again for the next watcher.
     fn keep(&mut self, budget: &WatchBudget) -> bool {
         if self.left.is_empty() {
             return false;
@@ -175,13 +175,13 @@ fn had_previous(event: &Event) -> bool {
     event.r#type == i32::from(EventType::Delete) || version > 1
 }
 
-/// The reason why a client may not watch, as etcd's library expects it: it gets a new token if the
-/// old one is invalid.
+/// The reason why a client may not watch, as etcd's library expects it: the library gets a new
+/// token if the old one is invalid.
 fn reason(error: EtcdError) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
-/// A head with a revision; who answers completes it.
+/// A header with only a revision. The stream fills in the other fields.
 fn header(revision: Revision) -> Option<ResponseHeader> {
     Some(ResponseHeader {
         revision: revision.0,
@@ -314,8 +314,8 @@ impl Watchers {
         }
     }
 
-    /// Ends every watcher with keys that the client may not read, before it gets what is ready for
-    /// it.
+    /// Ends every watcher whose keys the client may not read. The watcher's pending responses are
+    /// not sent.
     pub(super) fn check(
         &mut self,
         head: Revision,
@@ -339,8 +339,8 @@ impl Watchers {
         }
     }
 
-    /// The first revision that a watcher is waiting for, among those up to `head`: first of the
-    /// watchers that need nothing older than `covered`, then of the others.
+    /// Returns the first revision up to `head` that a watcher waits for, in two groups: watchers
+    /// that need nothing older than `covered`, and the others.
     pub(super) fn due(
         &self,
         covered: Revision,
@@ -372,12 +372,12 @@ impl Watchers {
         }
     }
 
-    /// Serves the watchers of a delivery until one of them gets a response. One at a time, so that
-    /// memory is bounded by a span of changes and not by that times the number of watchers. Returns
+    /// Serves the watchers of a delivery until one of them gets a response. Serving one watcher at
+    /// a time bounds memory by one span of changes, whatever the number of watchers. Returns
     /// whether the delivery goes on.
     pub(super) fn serve(&mut self, delivery: &mut Delivery) -> bool {
         while let Some((_, id)) = delivery.left.pop_front() {
-            // The client may have cancelled it meanwhile.
+            // The client may have cancelled the watcher meanwhile.
             let Some(watcher) = self.watchers.get_mut(&id) else {
                 continue;
             };
@@ -394,8 +394,8 @@ impl Watchers {
                     continue;
                 };
                 if watcher.previous && wanted.prev_kv.is_none() && had_previous(&wanted) {
-                    // Compaction was faster. Clients rely on the previous value, so the watcher has
-                    // to begin anew.
+                    // Compaction has removed the previous value. Clients rely on that value, so the
+                    // watcher has to begin anew.
                     self.end_compacted(id, delivery.upto);
                     return delivery.keep(&self.budget);
                 }
@@ -467,14 +467,15 @@ impl Watchers {
     }
 
     /// Whether the client may hear of progress up to `head`. As in etcd, there has to be a watcher,
-    /// and none that begins later: its client would take the revision for a new beginning.
+    /// and no watcher may start after `head`. The client of such a watcher would take the revision
+    /// for its new start.
     pub(super) fn tell_progress(&self, head: Revision) -> bool {
         let mut watchers = self.watchers.values();
         !self.watchers.is_empty() && watchers.all(|watcher| watcher.start <= head)
     }
 
-    /// Answers a request for progress: every watcher was sent everything up to `reached`. There is
-    /// no answer if a watcher that begins later was created since the request.
+    /// Responds to a request for progress: every watcher was sent everything up to `reached`. There
+    /// is no response if a watcher that begins later was created since the request.
     pub(super) fn report_progress(&mut self, reached: Revision) {
         if !self.tell_progress(reached) {
             return;
@@ -491,8 +492,8 @@ impl Watchers {
         self.watchers.values().any(|watcher| watcher.notify)
     }
 
-    /// Tells the watchers that want it, and have heard nothing since the last call, how far they
-    /// are.
+    /// Sends a progress notification to each watcher that wants one and got nothing since the last
+    /// call.
     pub(super) fn notify(&mut self, head: Revision) {
         for (id, watcher) in &mut self.watchers {
             let was_active = std::mem::replace(&mut watcher.is_active, false);

@@ -17,7 +17,7 @@ pub struct Founded {
     pub authority: Authority,
     /// The first node's identity.
     pub membership: Membership,
-    /// Its row of the member table, for the first command of the log.
+    /// The first node's row of the member table, for the first command of the log.
     pub member: Member,
 }
 
@@ -48,7 +48,7 @@ pub fn found(cluster: ClusterId, epoch: Epoch, member: Member) -> Result<Founded
     })
 }
 
-/// Signs for a node that the leader has just admitted, or that renews.
+/// Signs a certificate for a node that the leader has just admitted, or for a renewal.
 pub fn sign(
     authority: &Authority,
     subject: &NodeSubject,

@@ -1,4 +1,4 @@
-//! How far clocks may be apart, and which of them the cluster goes by.
+//! How far clocks may be apart, and which time the cluster uses.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::runtime::WallTime;
 use crate::tls::validity::{BACK_DATED, PROGRAM_BEGAN, Validity};
 
-/// From here on a fresh certificate may not be good yet where it is used.
+/// From this skew on, a fresh certificate may not be valid yet on the node that checks it.
 pub const LIMIT: Duration = BACK_DATED;
 
 /// Rejects a clock that shows a time before this program existed, as machines without a battery do
@@ -24,9 +24,9 @@ pub fn check_clock(now: WallTime) -> Result<(), String> {
     ))
 }
 
-/// Compares this machine's clock with what else is known here of the time: the clocks of other
-/// members, and `certified`, which lasts from the beginning of the node's certificate to the end of
-/// the CA's.
+/// Compares this machine's clock with two other sources of time. `others` are the clocks of other
+/// members. `certified` runs from the start of the node's certificate to the end of the CA's
+/// certificate.
 ///
 /// # Errors
 /// With a message for the operator.

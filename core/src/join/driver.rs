@@ -1,5 +1,4 @@
-//! Carries the joiner's effects out: one connection at a time, and nothing after the operator's
-//! timeout is over.
+//! Carries out the joiner's effects, over one connection at a time, until the operator's timeout.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -22,9 +21,9 @@ use crate::tls::name::public_key;
 use crate::tls::{KeyHash, PeerIdentity};
 use crate::transport::{Channel, ChannelOptions, Dial};
 
-/// From the first packet to the end of the handshake.
+/// The timeout from the first packet to the end of the handshake.
 const CONNECT: Duration = Duration::from_secs(3);
-/// For one call: the admission has to be committed in it.
+/// The timeout of one call. It includes the time to commit the admission.
 const CALL: Duration = Duration::from_secs(10);
 
 /// Why a join did not succeed.
@@ -38,8 +37,8 @@ pub enum JoinError {
     Disk(#[from] io::Error),
 }
 
-/// Joins the cluster of `line` and keeps what comes of it in `files`. Called again after a crash,
-/// or when it has succeeded already, it goes on from there.
+/// Joins the cluster of `line` and stores the new identity in `files`. A repeated call, after a
+/// crash or after success, continues from what `files` holds.
 ///
 /// # Errors
 /// When the cluster refuses, no leader decides within `timeout`, or the disk fails.
@@ -62,19 +61,19 @@ pub async fn join(
 /// Why a node does not belong to its cluster any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expulsion {
-    /// It was removed.
+    /// The node was removed.
     Removed,
-    /// The cluster was recovered without it, and is in this epoch.
+    /// The cluster was recovered without the node. Holds the new epoch.
     Recovered(Epoch),
 }
 
 /// Asks the members of a cluster whether `node` still belongs to it. Members refuse connections of
-/// a removed node, so it asks without its certificate. `None` when no member says that it was
-/// removed.
+/// a removed node, so the node asks without its certificate. `None` when no member reports an
+/// expulsion.
 pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
     let pins = pins(view);
     for (member, address) in view.peer_addresses() {
-        // An operator acts on the answer, so a worker has no say.
+        // An operator acts on the response, so a spare-only member is not trusted with it.
         if view.members[&member].spare_only {
             continue;
         }
@@ -90,7 +89,7 @@ pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
     None
 }
 
-/// Whether a member of the cluster answers at one of these addresses.
+/// Whether a member of the cluster responds at one of these addresses.
 pub async fn is_answered(view: &MemberView, addresses: &[String]) -> bool {
     let pins = pins(view);
     let answer = greet(addresses, view.cluster, &pins, NodeId(0));
@@ -103,15 +102,15 @@ fn pins(view: &MemberView) -> Vec<KeyHash> {
     keys.map(|key| key.hash()).collect()
 }
 
-/// Whether the members that a line names say that a node is none of them any more: it was removed,
-/// or the cluster has a newer epoch than the node. `false` when no member answers.
+/// Whether the members named in a join line report that a node no longer belongs to them: the node
+/// was removed, or the cluster has a newer epoch. `false` when no member responds.
 pub async fn is_given_up(line: &JoinLine, identity: &PeerIdentity) -> bool {
     let addresses: Vec<_> = line.addresses.iter().map(ToString::to_string).collect();
     let hello = greet(&addresses, line.cluster, &line.pins, identity.node).await;
     hello.is_some_and(|hello| hello.removed || hello.epoch > identity.epoch.0)
 }
 
-/// Says hello as a stranger and returns the reply of the first member that answers.
+/// Says hello as a stranger and returns the reply of the first member that responds.
 async fn greet(
     addresses: &[String],
     cluster: ClusterId,
@@ -172,7 +171,7 @@ impl Driver<'_> {
             }
             input = match next {
                 Some(next) if runtime::now() < self.deadline => next,
-                // After the deadline, a finished disk write or an answer is still used.
+                // After the deadline, a finished disk write or a response is still used.
                 Some(next @ (Input::Durable | Input::Answered { .. })) => next,
                 Some(Input::Broken { reason }) => Input::TimeIsUp {
                     problem: Some(reason),
@@ -294,7 +293,8 @@ fn draw() -> Input {
     }
 }
 
-/// One connection and never another: a proof is bound to the connection that it was made for.
+/// A dialer that yields one connection and never reconnects, because a proof is bound to its
+/// connection.
 struct OneStream<S>(Mutex<Option<S>>);
 
 impl<S: Stream> Dial for OneStream<S> {

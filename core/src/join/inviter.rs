@@ -1,11 +1,11 @@
 //! The inviting side: what the leader decides about one request to join, as a pure machine.
 //!
 //! The token is consumed in the same replicated command that admits the member, and the state
-//! machine judges it again when that command is applied: two requests with one single-use token at
-//! the same instant are decided by their order in the log. The checks here, before the proposal,
-//! keep hopeless requests out of the log and give the reason. The certificate is signed after the
-//! admission has committed, and signing again for the same node and key is harmless, so every step
-//! can be repeated.
+//! machine checks the token again when that command is applied. Two requests with one single-use
+//! token at the same instant are decided by their order in the log. The checks here, before the
+//! proposal, keep hopeless requests out of the log and give the reason. The certificate is signed
+//! after the admission has committed, and signing again for the same node and key is harmless, so
+//! every step can be repeated.
 
 use super::token::{Claim, LONGEST_LIFE, TokenId};
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
@@ -27,7 +27,7 @@ use crate::tls::{NodeSubject, PublicKey, request};
 /// Why a leader cannot issue a certificate.
 const NO_SIGNING_KEY: &str = "no signing key here yet; see `quorate status` if this lasts";
 
-/// Why a leader without a quorum neither admits nor refuses.
+/// The reason given by a leader without a quorum, which neither admits nor refuses.
 pub(super) const UNDECIDED: &str = "the cluster did not decide in time";
 
 /// How long a joiner waits before it asks again, when the member cannot decide yet.
@@ -37,7 +37,7 @@ pub(super) const LONGEST_NAME: usize = 63;
 /// Whether this node decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leadership {
-    /// It leads.
+    /// This node leads.
     Here,
     /// Another node leads, or none.
     Elsewhere,
@@ -48,7 +48,7 @@ pub enum Leadership {
 pub struct Facts<'a> {
     /// Members, tombstones, cluster, epoch.
     pub view: &'a MemberView,
-    /// The names of members that have not answered for long.
+    /// The names of members that have not responded for a long time.
     pub lost: &'a [String],
     /// The token that the request's key belongs to, if there is one.
     pub token: Option<&'a Token>,
@@ -62,7 +62,7 @@ pub struct Facts<'a> {
     pub feature_level: u32,
     /// Whether this node decides.
     pub leadership: Leadership,
-    /// Whether it can sign.
+    /// Whether this node can sign certificates.
     pub signer: Signer,
 }
 
@@ -73,23 +73,23 @@ pub enum Proposal {
     Admitted(Member),
     /// Applied, and refused by the state machine.
     Rejected(Rejection),
-    /// Not known, or not proposed: the joiner asks again and learns.
+    /// The outcome is unknown, or nothing was proposed. The joiner asks again to find out.
     Undecided,
 }
 
 /// An action for the caller.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Propose this command, and come back with what came of it.
+    /// Propose this command, and report the outcome.
     Propose(Box<MemberAdmit>),
-    /// Sign a certificate, and come back with it and the present view.
+    /// Sign a certificate, and report it together with the current view.
     Sign {
-        /// For whom.
+        /// The node that the certificate is for.
         subject: NodeSubject,
-        /// For this key.
+        /// The key that the certificate is for.
         key: PublicKey,
     },
-    /// Answer, and be done.
+    /// Send this response. The request is finished.
     Reply(Box<SubmitReply>),
 }
 
@@ -122,8 +122,8 @@ pub struct Inviter {
 }
 
 impl Inviter {
-    /// Looks at a request that came by a connection with this exporter. Nothing has been changed if
-    /// there is a reply at once.
+    /// Checks a request that arrived on a connection with this exporter. If the effect is a reply,
+    /// nothing has been changed.
     pub fn begin(
         request: &SubmitRequest,
         exporter: &Exporter,
@@ -142,7 +142,7 @@ impl Inviter {
         }
     }
 
-    /// Goes on when the proposal has come to something.
+    /// Continues with the outcome of the proposal.
     pub fn proposed(&self, proposal: Proposal) -> Effect {
         match proposal {
             Proposal::Admitted(member) => self.sign(&member),
@@ -154,7 +154,7 @@ impl Inviter {
         }
     }
 
-    /// Answers with what was signed; `None` when it could not be.
+    /// Builds the response from the signed admission. `admitted` is `None` when signing failed.
     pub fn signed(&self, admitted: Option<Admitted>) -> Box<SubmitReply> {
         match admitted {
             Some(admitted) => answer(Outcome::Admitted(admitted)),
@@ -224,12 +224,13 @@ impl Inviter {
             key,
         };
         match view.members.get(&node) {
-            // Asked before, and the answer was lost on the way: whatever became of the token, the
-            // same answer again.
+            // The node asked before and the response was lost. It gets the same response again,
+            // whatever has become of the token.
             Some(member) if member.key_hash == stored_hash(key.hash()) => {}
             Some(_) => return Err(refused(Refusal::IdTaken, "the node id is taken")),
             None => {
-                // The token first: whoever has none learns nothing of the members' names.
+                // The token is checked first, so that a caller without one learns nothing of the
+                // members' names.
                 check_token(&token_key, role, &request.name, facts)?;
                 check_name(&request.name, facts)?;
             }

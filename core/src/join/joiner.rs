@@ -1,15 +1,15 @@
 //! The joining side of the conversation, as a pure machine: what happened goes in, what to do comes
 //! out.
 //!
-//! The order of effects is what makes a join safe to interrupt:
+//! The order of effects makes a join safe to interrupt:
 //!
 //! 1. The node id and key are drawn and *on disk* before anything is sent. Whatever happens later,
-//!    the node asks again as itself, and the cluster answers a repeated request of the same node
-//!    and key as it answered the first.
+//!    the node asks again as itself, and the cluster gives the same response to a repeated request
+//!    of the same node and key.
 //! 2. Certificate and member view are on disk before the join is called done.
-//! 3. A refusal is final and nothing was changed by it, so what was drawn is forgotten: a failed
-//!    join leaves nothing behind. A silence is not a refusal: what was drawn is kept, for the
-//!    request may have been carried out.
+//! 3. A refusal is final and changes nothing in the cluster, so the id and key are deleted: a
+//!    failed join leaves nothing behind. Silence is not a refusal. The id and key are kept then,
+//!    because the request may have been carried out.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ use crate::runtime::WallTime;
 use crate::tls::handshake::Exporter;
 use crate::tls::{PeerIdentity, PrivateKey, Validity, name, request};
 
-/// Ids are random: two collisions in a row are no chance.
+/// The most ids that a join tries. Ids are random, so repeated collisions are no coincidence.
 const MOST_DRAWS: u32 = 3;
 const FIRST_REST: Duration = Duration::from_millis(500);
 const LONGEST_REST: Duration = Duration::from_secs(10);
@@ -39,13 +39,13 @@ const LONGEST_REST: Duration = Duration::from_secs(10);
 /// The node as it wants to be in the member table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// Its name among people.
+    /// The node's human-readable name.
     pub name: String,
     /// Where members will reach it.
     pub peer_addresses: Vec<Address>,
     /// Where clients will reach it.
     pub client_addresses: Vec<Address>,
-    /// Which nodes it would fail with.
+    /// The failure domain: nodes that share it are expected to fail together.
     pub failure_domain: String,
     /// The role that it asks for.
     pub role: RoleWanted,
@@ -53,8 +53,8 @@ pub struct Wish {
     pub feature_level: u32,
 }
 
-/// A node id and key that may be known to the cluster already: kept on disk from before the first
-/// request until the end.
+/// A node id and key that may be known to the cluster already. They stay on disk from before the
+/// first request until the join ends.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Attempt {
     /// The cluster that is joined.
@@ -80,7 +80,7 @@ pub struct Membership {
     pub key: PrivateKey,
     /// The certificate for it.
     pub certificate: CertificateDer<'static>,
-    /// The other members as it knows them.
+    /// The member view that the node received.
     pub view: MemberView,
 }
 
@@ -114,33 +114,33 @@ pub enum Input {
     },
     /// The last write is durable.
     Durable,
-    /// A member whose CA has a pinned key answers.
+    /// A member whose CA has a pinned key responds.
     Connected {
         /// Bytes that only the two ends of the connection know.
         exporter: Exporter,
     },
-    /// It said hello.
+    /// The member responded to the hello.
     Hello {
         /// The member's reply.
         hello: HelloReply,
-        /// This machine's wall clock when it did.
+        /// This machine's wall clock when the reply arrived.
         now: WallTime,
     },
-    /// It answered the request.
+    /// The member responded to the request.
     Answered {
-        /// With this.
+        /// The member's reply.
         reply: SubmitReply,
-        /// This machine's wall clock when it did.
+        /// This machine's wall clock when the reply arrived.
         now: WallTime,
     },
     /// The connection could not be made, or broke off.
     Broken {
-        /// In words.
+        /// The error as text.
         reason: String,
     },
-    /// The rest is over.
+    /// The backoff is over.
     Rested,
-    /// The operator's timeout is.
+    /// The operator's timeout is over.
     TimeIsUp {
         /// The last error, if it was not reported yet.
         problem: Option<String>,
@@ -160,22 +160,22 @@ pub enum Effect {
     SendHello,
     /// Ask to be admitted.
     Submit(Box<SubmitRequest>),
-    /// Wait, then go on.
+    /// Wait for this backoff, then continue.
     Rest(Duration),
-    /// Write the membership to disk, durably; the attempt goes.
+    /// Write the membership to disk, durably, and delete the attempt.
     Store(Box<Membership>),
     /// Remove the attempt from the disk.
     Forget,
     /// The node is a member.
     Done(NodeId),
-    /// It is not going to be.
+    /// The join has failed.
     Fail(JoinFailure),
 }
 
 /// Why a join failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinFailure {
-    /// The directory belongs to something else.
+    /// The directory belongs to another cluster.
     #[error(
         "the data directory belongs to node {node} of cluster {cluster}: name another one, or move this one aside"
     )]
@@ -190,7 +190,7 @@ pub enum JoinFailure {
     Refused {
         /// The reason.
         why: Refusal,
-        /// In the member's words.
+        /// The member's explanation.
         text: String,
     },
     /// The cluster needs a newer version.
@@ -200,14 +200,14 @@ pub enum JoinFailure {
     TooOld {
         /// The cluster's level.
         needed: u32,
-        /// Ours.
+        /// The level of this version.
         known: u32,
     },
-    /// The clocks are too far apart: its certificate might not be good yet, or not be taken for
-    /// one.
+    /// The clocks are too far apart. A new certificate might not be valid yet, on this machine or
+    /// on the others.
     #[error("this machine's clock is {0} the cluster's: set it, then join again")]
     ClockOff(Gap),
-    /// Something was answered that no member of this cluster would answer.
+    /// The response is not one that a member of this cluster would send.
     #[error("the answer makes no sense: {0}")]
     BadAnswer(&'static str),
     /// No member could be reached, or none decided, in time.
@@ -318,7 +318,8 @@ impl Joiner {
         match found {
             Found::Nothing => self.draw(),
             Found::Attempt(attempt) if attempt.cluster == self.line.cluster => {
-                // Its request may have been carried out: only as the same node it can find out.
+                // The earlier request may have been carried out. Only the same node id and key can
+                // find out.
                 self.asked = true;
                 self.attempt = Some(attempt);
                 self.connect()
@@ -400,8 +401,8 @@ impl Joiner {
     fn answered(&mut self, reply: SubmitReply, now: WallTime) -> Vec<Effect> {
         match reply.outcome {
             Some(Outcome::Admitted(admitted)) => match self.check(&admitted) {
-                // The member that signed need not be the one that said hello. With this certificate
-                // others would refuse us.
+                // The member that signed need not be the one that said hello. Other nodes would
+                // refuse a certificate that is not valid yet.
                 Ok(membership) => {
                     let validity = Validity::of(&membership.certificate).ok();
                     match validity.and_then(|validity| validity.not_good_yet(now)) {
@@ -434,8 +435,8 @@ impl Joiner {
         }
     }
 
-    /// The answer came over a connection to a member, but what it says is checked all the same:
-    /// this node would not notice a wrong certificate, but every peer would refuse it.
+    /// Checks an admission, although it came over a connection to a member. Otherwise this node
+    /// would not notice a wrong certificate, but every peer would refuse it.
     fn check(&self, admitted: &Admitted) -> Result<Membership, &'static str> {
         let attempt = self.attempt.as_ref().ok_or("nothing was asked")?;
         let key = PrivateKey::from_seed(*attempt.seed);
@@ -450,8 +451,8 @@ impl Joiner {
         let view = prost::Message::decode(admitted.view.clone()).ok();
         let view = view.and_then(|view| MemberView::from_message(view).ok());
         let mut view = view.ok_or("the member view cannot be used")?;
-        // Only the pinned CA vouches for the answer. A voter brings further CAs with its next view,
-        // which needs a higher index than this one.
+        // Only the pinned CA vouches for the response. A voter brings further CAs with its next
+        // view, which needs a higher index than this one.
         view.trusted.retain(|ca| {
             name::public_key(ca).is_ok_and(|key| self.line.pins.contains(&key.hash()))
         });
@@ -508,7 +509,7 @@ impl Joiner {
     }
 
     fn out_of_time(&mut self, problem: Option<String>) -> Vec<Effect> {
-        // The last call was cut short, so an earlier answer of the same member says more.
+        // The last call was cut short, so an earlier response of the same member says more.
         let has_answered = self
             .problems
             .iter()
@@ -520,8 +521,8 @@ impl Joiner {
         self.fail(JoinFailure::OutOfTime { attempts })
     }
 
-    /// Ends without a membership; what was drawn is forgotten unless a request may have been
-    /// carried out.
+    /// Ends without a membership; the id and key are deleted unless a request may have been carried
+    /// out.
     fn fail(&mut self, failure: JoinFailure) -> Vec<Effect> {
         self.state = State::Ended;
         let forget = self.attempt.is_some() && !self.asked;

@@ -1,5 +1,5 @@
-//! The join line: everything that a machine needs to know to join, in one word that a shell leaves
-//! alone.
+//! The join line: everything that a machine needs to know to join, in one word that needs no shell
+//! quoting.
 //!
 //! ```text
 //!   10.0.0.1:7400,192.168.1.9:7400/dG9rZW4…/00000000000000c1/cGluLi4u…/5f3a9c01
@@ -9,8 +9,8 @@
 //! The parts are separated by slashes, lists within a part by commas. Addresses can be read by
 //! people, and an IPv6 address is written without the brackets that a shell would take for a
 //! pattern: `fd00::1@7400`. Token and pins are base64url, the cluster's id is hexadecimal. The
-//! check comes last, so that a line that lost its end in a terminal is told apart from one that was
-//! altered: the former is short of parts or its check is short of digits.
+//! check digits come last, so that a truncated line can be told from an altered one. A truncated
+//! line lacks parts, or lacks check digits.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ use crate::tls::KeyHash;
 
 const PARTS: usize = 5;
 const CHECK_DIGITS: usize = 8;
-/// One CA, or two while one replaces the other.
+/// The most CAs in a line: one, or two while one CA replaces the other.
 const MOST_PINS: usize = 2;
 
 /// The content of a join line.
@@ -51,26 +51,26 @@ pub enum LineError {
     /// The end is missing.
     #[error("the join line is cut off after {length} characters: copy it as a whole")]
     Truncated {
-        /// How much there is.
+        /// The number of characters that are present.
         length: usize,
     },
-    /// It does not add up.
+    /// The check digits do not match.
     #[error("the join line was altered on the way: its check does not match")]
     Altered,
-    /// There is something after its end, or it is not a join line at all.
+    /// The line has too many parts: text follows its end, or it is not a join line at all.
     #[error("this is not a join line: it has {0} parts instead of {PARTS}")]
     NotALine(usize),
     /// An address cannot be used.
     #[error("the join line has an unusable address: {0}")]
     Address(#[from] AddressError),
-    /// A part is not what it should be, although the check matches: made by a newer version, or by
-    /// hand.
+    /// A part is invalid although the check digits match. The line was made by a newer version, or
+    /// by hand.
     #[error("the join line has an unusable {0}")]
     Part(&'static str),
 }
 
 impl JoinLine {
-    /// Reads a line. Space around it is left out; within it there is none.
+    /// Parses a line. Surrounding whitespace is ignored; the line itself contains none.
     pub fn parse(text: &str) -> Result<Self, LineError> {
         let text = text.trim();
         if text.is_empty() {
@@ -131,7 +131,7 @@ impl JoinLine {
     }
 }
 
-/// A line is shown without its token; `encode` is for those who mean it.
+/// Shows a line without its token. Only `encode` reveals the token.
 impl fmt::Display for JoinLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

@@ -30,13 +30,13 @@
 //! ```
 //!
 //! The proof is the token's signature over `label ‖ cluster ‖ TLS exporter ‖ SHA-256(CSR) ‖ node id
-//! ‖ role`. Nothing secret crosses the wire and nothing secret is stored; a member that relays the
-//! request cannot swap the CSR, and one exporter makes one proof, so there is nothing to replay.
-//! Both ends insist on the connection: the joiner because the CA is pinned, the leader because the
-//! exporter is part of what was signed.
+//! ‖ role`. No secret crosses the wire, and the cluster stores none. A member that relays the
+//! request cannot swap the CSR. A proof is valid for one exporter only, so it cannot be replayed.
+//! Both ends authenticate the connection: the joiner by the pinned CA, and the leader by the
+//! exporter, which the proof covers.
 //!
-//! Whatever breaks, the joiner asks again *as the same node with the same key* and is answered as
-//! it was the first time. A refusal changes nothing on either side.
+//! After any failure, the joiner asks again *as the same node with the same key* and gets the same
+//! response as the first time. A refusal changes nothing on either side.
 
 pub mod bootstrap;
 pub mod clock_skew;

@@ -1,9 +1,9 @@
 //! The service for nodes that want to join. It decides nothing. The request goes to the leader with
 //! the exporter of its connection, and an [`Inviter`] judges it there.
 //!
-//! Strangers can open connections, so all of this is bounded before it: the transport caps
-//! connections, headers, messages and the time of a handshake, and a [`Gate`] lets only so many
-//! requests per second through to the leader.
+//! Strangers can open connections, so their use of this service is bounded. The transport caps
+//! connections, headers, messages and the time of a handshake, and a [`Gate`] limits the rate of
+//! requests that reach the leader.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,7 +34,7 @@ use crate::transport::Connection;
 pub struct Known {
     /// Members, tombstones, cluster, epoch.
     pub view: Arc<MemberView>,
-    /// The names of members that have not answered for long.
+    /// The names of members that have not responded for a long time.
     pub lost: Vec<String>,
     /// The token that was asked for, if the state has it.
     pub token: Option<Token>,
@@ -48,7 +48,7 @@ pub struct Known {
     pub feature_level: u32,
     /// Whether this node decides.
     pub leadership: Leadership,
-    /// Whether it can sign.
+    /// Whether this node can sign certificates.
     pub signer: Signer,
 }
 
@@ -80,7 +80,7 @@ pub trait Host: Send + Sync + 'static {
     /// Proposes an admission and waits until it is applied here.
     fn propose(&self, admission: MemberAdmit) -> impl Future<Output = Proposal> + Send;
 
-    /// Signs a certificate and the answer with it; none when the signing key is not here.
+    /// Signs a certificate and the response with it; none when the signing key is not here.
     fn sign(
         &self,
         subject: NodeSubject,
@@ -88,7 +88,7 @@ pub trait Host: Send + Sync + 'static {
         view: &MemberView,
     ) -> impl Future<Output = Option<Admitted>> + Send;
 
-    /// Lets the leader decide. `None` when no leader is known, or when it does not answer.
+    /// Lets the leader decide. `None` when no leader is known, or when it does not respond.
     fn relay(&self, request: RelayedSubmit) -> impl Future<Output = Option<SubmitReply>> + Send;
 
     /// The node's monotonic clock.
@@ -111,8 +111,8 @@ pub async fn decide<H: Host>(host: &H, request: SubmitRequest, exporter: Exporte
     decide_here(host, &request, &exporter, &known).await
 }
 
-/// Decides a request that another member relayed. It is not relayed again: two members that each
-/// take the other for the leader would play with it.
+/// Decides a request that another member relayed. The request is not relayed again, or two members
+/// that each take the other for the leader would pass it back and forth.
 pub async fn decide_relayed<H: Host>(host: &H, relayed: RelayedSubmit) -> SubmitReply {
     let (Some(request), Ok(exporter)) =
         (relayed.request, Exporter::try_from(&relayed.exporter[..]))
@@ -127,9 +127,9 @@ fn token_of(request: &SubmitRequest) -> TokenId {
     PublicKey::from_slice(&request.token_key).map_or(TokenId([0; 8]), |key| TokenId::of(&key))
 }
 
-/// Checks a request. A refusal is final, so it is never made from a stale state: a new leader may
-/// not have applied the token yet, or the admission that used it up. A new admission needs no
-/// such care, because the state machine judges it again.
+/// Checks a request. A refusal is final, so it is never based on a stale state: a new leader may
+/// not have applied the token yet, or the admission that used it up. A new admission needs no such
+/// care, because the state machine judges it again.
 async fn begin<H: Host>(
     host: &H,
     request: &SubmitRequest,
@@ -175,7 +175,8 @@ async fn decide_here<H: Host>(
     }
 }
 
-/// An unchecked name for the log: no longer than a name may be, and on one line.
+/// Makes an unchecked name safe for the log: cut to the longest valid name, and escaped to one
+/// line.
 fn shown(name: &str) -> String {
     let cut: String = name.chars().take(LONGEST_NAME).collect();
     cut.escape_debug().to_string()
@@ -191,7 +192,8 @@ fn words(outcome: &crate::proto::join::submit_reply::Outcome) -> String {
     }
 }
 
-/// Limits the rate of requests: a fixed number may come at once, and one more in each span.
+/// Limits the rate of requests with a token bucket: `burst` may come at once, and one more in each
+/// `span`.
 #[derive(Debug)]
 pub struct Gate {
     burst: u32,
@@ -200,7 +202,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Full at the start.
+    /// Makes a gate whose bucket is full.
     #[must_use]
     pub fn new(burst: u32, span: Duration, now: Instant) -> Self {
         Self {
@@ -231,8 +233,8 @@ pub struct JoinService<H> {
 }
 
 impl<H: Host> JoinService<H> {
-    /// Fifty requests at once, and twenty more in each second: a rack of machines that join
-    /// together is no attack, and a joiner makes two requests.
+    /// Allows fifty requests at once, and twenty more in each second. A whole rack of machines may
+    /// join together, and each joiner makes two requests.
     pub fn new(host: Arc<H>) -> Self {
         let gate = Gate::new(50, Duration::from_millis(50), host.clock());
         Self { host, gate }

@@ -1,7 +1,7 @@
-//! The answer to a node that was admitted: its certificate and the members, signed by the CA.
+//! The response to a node that was admitted: its certificate and the members, signed by the CA.
 //!
-//! Any member may relay the answer. Without the signature it could name itself a voter and the real
-//! voters removed, and the new node would follow it for good.
+//! Any member may relay the response. Without the signature that member could name itself a voter
+//! and the real voters removed, and the new node would follow it for good.
 
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -13,12 +13,13 @@ use crate::tls::{Authority, PublicKey};
 /// The signed bytes begin with this label, so that they cannot be those of a certificate.
 const LABEL: &[u8] = b"quorate admission 1";
 
-/// The certificate is part of the statement, so that the view of an earlier join does not fit.
+/// The certificate is part of the statement, so that the view of an earlier join cannot be
+/// substituted.
 fn statement(certificate: &[u8], view: &[u8]) -> Vec<u8> {
     [LABEL, &Sha256::digest(certificate), view].concat()
 }
 
-/// Makes the answer for the owner of `certificate`, which is in DER.
+/// Makes the response for the owner of `certificate`, which is in DER.
 #[must_use]
 pub fn sign(authority: &Authority, certificate: Vec<u8>, view: &MemberView) -> Admitted {
     let view = view.to_message().encode_to_vec();
@@ -30,7 +31,7 @@ pub fn sign(authority: &Authority, certificate: Vec<u8>, view: &MemberView) -> A
     }
 }
 
-/// Whether the CA of this key has made the answer.
+/// Whether the CA of this key has made the response.
 pub(super) fn is_signed_by(answer: &Admitted, ca: PublicKey) -> bool {
     ca.verifies(
         &statement(&answer.certificate, &answer.view),

@@ -1,9 +1,9 @@
 //! A token is the private half of a key pair; the cluster keeps only the public half.
 //!
-//! Whoever holds the token can *sign*, and so prove possession without sending it: nothing that a
-//! member stores, logs, backs up or relays is enough to join. A proof covers this very connection,
-//! this very certificate request, this node id and this role, so there is nothing to replay and
-//! nothing to swap on the way.
+//! The holder of a token proves possession by *signing*, without sending the token. So nothing that
+//! a member stores, logs, backs up or relays is enough to join. A proof covers one connection, one
+//! certificate request, one node id and one role, so it can be neither replayed nor altered on the
+//! way.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::tls::{PrivateKey, PublicKey};
 /// Begins every proof, so that a token's signature is valid for nothing else.
 const LABEL: &[u8] = b"quorate join proof 1\0";
 
-/// The longest life of a token. One that lives longer is a password.
+/// A token may live at most this long. A longer life would make it a password.
 pub const LONGEST_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Names a token without giving it away: the first 8 bytes of the SHA-256 of its public key.
@@ -85,7 +85,7 @@ impl Token {
         self.0.public()
     }
 
-    /// Its name.
+    /// The token's id.
     #[must_use]
     pub fn id(&self) -> TokenId {
         TokenId::of(&self.public_key())
@@ -120,7 +120,7 @@ pub struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// Every part has a fixed length, so that no two claims have one message.
+    /// Every part has a fixed length, so that no two claims have the same message.
     fn message(&self) -> Vec<u8> {
         let csr: [u8; 32] = Sha256::digest(self.csr).into();
         let parts: [&[u8]; 6] = [

@@ -66,7 +66,7 @@ impl Address {
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
-    /// Whether it means the machine that dials it.
+    /// Whether the address refers to the machine that dials it.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         let host = self.host();
@@ -75,7 +75,7 @@ impl Address {
     }
 }
 
-/// Whether all addresses mean the machine that dials them, so that no other node can use them.
+/// Whether all addresses refer to the machine that dials them, so that no other node can use them.
 /// False for an empty list.
 #[must_use]
 pub fn are_local(addresses: &[Address]) -> bool {
@@ -94,8 +94,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// Whether a member may advertise an address. It has to be valid, and its host must not be a node
-/// name as in certificates. An operator may have written a URL.
+/// Whether a member may advertise an address. The address has to be valid, and its host must not be
+/// a node name as in certificates. An operator may have written a URL.
 #[must_use]
 pub fn may_be_claimed(configured: &str) -> bool {
     let parsed = bare(configured);
@@ -115,7 +115,8 @@ fn bare(configured: &str) -> Option<Address> {
     Address::parse(rest.trim_end_matches('/')).ok()
 }
 
-/// Letters, digits, hyphens and dots. Digits and dots alone are a mistyped IP address.
+/// Whether `host` is a DNS name. A host of digits and dots alone is a mistyped IP address, not a
+/// name.
 fn is_dns_name(host: &str) -> bool {
     let label = |label: &str| {
         let plain = label

@@ -2,8 +2,8 @@
 //!
 //! Only a leader can change the member table. When nodes come back at other addresses there may be
 //! no leader, and the leader may not reach the node that moved. So nodes also tell one another
-//! their addresses over any connection that they have. An address is only a hint: whoever dials it
-//! insists on the certificate of the node.
+//! their addresses over any connection that they have. An address is only a hint: the dialer still
+//! verifies the certificate of the node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::address::may_be_claimed;
 use crate::ids::NodeId;
 
-/// Addresses that are kept for one node beside those in the table.
+/// The most addresses that are kept for one node beside those in the table.
 const MOST_LEARNED: usize = 4;
-/// An address that is longer is a mistake.
+/// The longest address in bytes. A longer one is a mistake.
 const LONGEST: usize = 255;
 
 /// Learned addresses, by node, and those that the operator gave. Clones share them.

@@ -34,7 +34,7 @@ pub struct AssessedMember {
     pub may_vote_in: Duration,
     /// How long it must still be stable before it may receive the log.
     pub may_follow_in: Duration,
-    /// How often it returned from a loss lately.
+    /// The number of this member's recent flaps.
     pub flaps: u32,
 }
 
@@ -45,7 +45,7 @@ impl AssessedMember {
         self.contact == Contact::Responding && self.caught_up
     }
 
-    /// Whether it has been silent for so long that it counts as lost.
+    /// Whether it has been silent long enough to count as lost.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         matches!(self.contact, Contact::Lost(_))
@@ -114,7 +114,7 @@ impl Assessment {
         assessment
     }
 
-    /// Marks members as leaving that were lost for longer than the grace time, longest lost first.
+    /// Marks members that were lost for longer than the grace time as leaving, longest lost first.
     /// The minimum number of members always stays.
     fn retire_the_long_dead(&mut self, policy: &Policy) {
         let Some(grace) = policy.clean_up.grace else {
@@ -190,8 +190,8 @@ impl Assessment {
     }
 
     /// How unevenly nodes are spread over the failure domains: the sum of the squares of the nodes
-    /// in each. Moving a node to a less crowded domain always lowers it, so spreading comes to an
-    /// end.
+    /// in each. Moving a node to a less crowded domain always lowers the sum, so spreading comes to
+    /// an end.
     #[must_use]
     pub fn crowding<'a>(&'a self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
         self.by_domain(nodes)
@@ -220,7 +220,7 @@ pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The shortest time after which a spare has deleted its old log.
+/// The shortest time that a spare is given to delete its old log.
 const A_MOMENT: Duration = Duration::from_millis(100);
 
 fn assess_member(
@@ -237,7 +237,7 @@ fn assess_member(
         failure_domain: member.failure_domain.clone(),
         duty: member.duty,
         signer: member.signer,
-        // A member that was not observed yet counts as silent for no time.
+        // A member that was not observed yet counts as having just fallen silent.
         contact: Contact::Silent(Duration::ZERO),
         caught_up: false,
         behind_for: Duration::ZERO,

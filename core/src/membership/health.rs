@@ -1,8 +1,8 @@
 //! The leader's observations of each node.
 //!
 //! This module sends nothing. Voters and standbys are observed by their Raft acknowledgements, and
-//! spares by their answers to the leader's questions. Each observation comes with its time. Spares
-//! are asked seldom, so they may be silent for longer before they count as lost.
+//! spares by their responses to the leader's status requests. Each observation comes with its time.
+//! Spares are asked seldom, so they may be silent for longer before they count as lost.
 //!
 //! A new leader starts without observations. It takes nodes that were members before as
 //! *established*, because they were stable under earlier leaders. Otherwise the successor of a dead
@@ -19,9 +19,10 @@ use crate::runtime::Instant;
 /// How the leader began to observe a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// It was a member for longer than the stabilisation time when this leader began to look.
+    /// The node had been a member for longer than the stabilisation time when this leader began to
+    /// observe it.
     Established,
-    /// It was admitted lately, or under this leader.
+    /// The node was admitted recently, or under this leader.
     Newcomer,
 }
 
@@ -42,7 +43,7 @@ pub enum Contact {
 enum Pace {
     /// By its response to each heartbeat.
     Heartbeats,
-    /// By its answers to questions, every few seconds.
+    /// By its responses to status requests, every few seconds.
     Questions,
 }
 
@@ -62,11 +63,11 @@ pub struct NodeHealth {
     lag: Option<u64>,
     /// When it was last caught up with the log that it has now.
     last_level: Option<Instant>,
-    /// Since when it has had to follow the log.
+    /// Since when the node has been expected to follow the log.
     follows_since: Instant,
     flaps: u32,
     last_flap: Instant,
-    /// The log index from which on it is known to be a spare. None for a node that receives the
+    /// The log index since which the node is known to be a spare. None for a node that receives the
     /// log.
     spare_since: Option<u64>,
     /// Whether it may still have a log.
@@ -130,9 +131,9 @@ impl NodeHealth {
         }
     }
 
-    /// Whether it was caught up with the log lately. A single moment would not do: under a load of
-    /// tens of thousands of writes a second, the entries in flight sometimes exceed every sensible
-    /// limit.
+    /// Whether the node was caught up with the log recently. A check of the present moment alone
+    /// would not do. Under tens of thousands of writes a second, the entries in flight sometimes
+    /// exceed any sensible limit.
     #[must_use]
     pub fn caught_up(&self, policy: &Policy, now: Instant) -> bool {
         self.last_level
@@ -151,7 +152,8 @@ impl NodeHealth {
         self.lag
     }
 
-    /// How long it must still be without a loss until `required` is reached. Zero when it is.
+    /// How much longer the node must stay without a loss to have been stable for `required`. Zero
+    /// once it has.
     #[must_use]
     pub fn stable_in(&self, required: Duration, policy: &Policy, now: Instant) -> Duration {
         // The first return may be an ordinary reboot. Only further ones count as flapping.
@@ -167,8 +169,8 @@ impl NodeHealth {
         }
     }
 
-    /// Whether a spare may still have a log. The leader must not send it a new log before it has
-    /// deleted the old one, or it would delete the new one.
+    /// Whether a spare may still have a log. The leader must not send a new log before the spare
+    /// has deleted the old one, or the spare would delete the new log.
     #[must_use]
     pub fn keeps_log(&self) -> bool {
         self.keeps_log
@@ -179,7 +181,7 @@ impl NodeHealth {
         self.keeps_log = said.holds_log || !informed;
     }
 
-    /// Losses that it returned from, less those that are long ago.
+    /// The number of this member's recent flaps.
     #[must_use]
     pub fn flaps_remembered(&self, policy: &Policy, now: Instant) -> u32 {
         let memory = policy.flap_memory.as_millis().max(1);
@@ -228,7 +230,7 @@ impl Health {
         self.note(node, lag, Pace::Heartbeats, policy, now);
     }
 
-    /// Notes that `node`, which gets no heartbeats, answered a question.
+    /// Notes that `node`, which gets no heartbeats, responded to a status request.
     pub fn answered(&mut self, node: NodeId, policy: &Policy, now: Instant) {
         self.note(node, None, Pace::Questions, policy, now);
     }
@@ -248,7 +250,7 @@ impl Health {
         }
     }
 
-    /// The log index from which on `node` is known to be a spare.
+    /// The log index since which `node` is known to be a spare.
     #[must_use]
     pub fn spare_since(&self, node: NodeId) -> Option<u64> {
         self.node(node)?.spare_since

@@ -1,4 +1,4 @@
-//! The planner's answer: one step, or the reason why there is none.
+//! The planner's response: one step, or the reason why there is none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +8,7 @@ use super::role::Role;
 use crate::ids::NodeId;
 use crate::proto::store::Member;
 
-/// The planner's answer.
+/// The planner's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
     /// Take this step, then ask again.
@@ -64,7 +64,7 @@ pub enum Why {
     Grow,
     /// There are more voters than wanted.
     Shrink,
-    /// Lost voters without a replacement only raise the quorum.
+    /// A lost voter without a replacement is dropped, because it only raises the quorum.
     DropLost(NodeId),
     /// Voters share a failure domain although a standby is in another one.
     SpreadVoters,
@@ -86,7 +86,7 @@ pub enum Why {
 pub enum Reason {
     /// Everything is as it should be.
     Settled,
-    /// This leader has not applied an entry of its own term yet. It cannot know what its
+    /// This leader has not applied an entry of its own term yet. So it cannot know what its
     /// predecessor committed.
     LeaderIsNew,
     /// Too few voters are available, so no change can be committed.
@@ -108,7 +108,7 @@ pub enum Reason {
     Stabilising {
         /// The node.
         node: NodeId,
-        /// How long until it has been, without a further loss.
+        /// How much longer the node must stay without a loss.
         #[serde(rename = "remaining_ms", serialize_with = "as_millis")]
         remaining: Duration,
         /// Earlier losses that lengthen the wait.
@@ -157,14 +157,14 @@ fn seconds(span: Duration) -> String {
     format!("{:.1} s", span.as_secs_f64())
 }
 
-/// Writes nodes into a text: by their names for people, by their ids elsewhere.
+/// Formats a node for a text: by its name for people, by its id elsewhere.
 type Naming<'a> = dyn Fn(NodeId) -> String + 'a;
 
 fn by_id(node: NodeId) -> String {
     node.to_string()
 }
 
-/// Names nodes by the member table, and those that it lacks by their ids.
+/// Names nodes by the member table. A node that is not in the table is named by its id.
 pub fn by_name(members: &[Member]) -> impl Fn(NodeId) -> String {
     move |node| {
         let row = members.iter().find(|row| row.id == node.0);

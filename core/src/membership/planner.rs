@@ -1,6 +1,6 @@
 //! The planner: `(members, health, configuration, now) → one step, or the reason for none`.
 //!
-//! It is asked again after each step, so it never looks two steps ahead. It cannot go in circles,
+//! The planner runs again after each step, so it never looks two steps ahead. It cannot loop,
 //! because every step lowers one of these values and raises none before it:
 //!
 //! 1. the distance between the number of voters and the wanted number;
@@ -10,9 +10,9 @@
 //! 5. values 1 and 4 for standbys;
 //! 6. leaving members.
 //!
-//! The wanted number may rise when a leaving voter loses its vote, which each does only once.
+//! The wanted number may rise when a leaving voter loses its vote, which happens only once to each.
 //!
-//! The tests run random clusters until nothing changes, and would find a circle.
+//! The tests run random clusters until nothing changes, and would find a loop.
 //!
 //! [`Planner::plan`] lists the rules in their order of precedence. Each rule returns a step, or
 //! notes why it has none and leaves the turn to the next. Without any step, the first note is the
@@ -52,8 +52,8 @@ pub enum Configuration {
 /// How much of the leader's own term is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnTerm {
-    /// No entry of it is applied yet, or not the newest change of Raft's membership. The member
-    /// table may be old.
+    /// No entry of the leader's term is applied yet, or the newest change of Raft's membership is
+    /// not. The member table may be out of date.
     Pending,
     /// An entry of the leader's term is applied, and so is the newest change of Raft's membership.
     Applied,
@@ -96,7 +96,7 @@ pub fn plan_assessed(assessment: &Assessment, raft: RaftFacts, policy: &Policy) 
 
 /// The number of members that may ever vote, lost ones included.
 ///
-/// A voter that leaves must not wait for ever for a lost node to take its place. So while one
+/// A voter that leaves must not wait for ever for a lost node to take its place. So while a voter
 /// leaves, standbys and spares that have been lost for long do not count.
 fn possible_voters(assessment: &Assessment, policy: &Policy) -> usize {
     let one_leaves = assessment
@@ -216,8 +216,8 @@ impl<'a> Planner<'a> {
 
     // ---- voters
 
-    /// Removes a vote when there are more voters than wanted. From up to three voters it goes to
-    /// one at once.
+    /// Removes a vote when there are more voters than wanted. If one voter is wanted, up to three
+    /// voters shrink to one in a single step.
     fn shrink(&mut self) -> Option<Step> {
         if self.voters.len() <= self.target {
             return None;
@@ -249,8 +249,8 @@ impl<'a> Planner<'a> {
         self.promote(best, rest, Why::Replace(out.id))
     }
 
-    /// Adds a voter when there are fewer than possible. One becomes three at once, because two
-    /// survive less than one.
+    /// Adds a voter when there are fewer than possible. One voter becomes three in a single step,
+    /// because two voters are less available than one.
     fn grow(&mut self) -> Option<Step> {
         let missing = if self.voters.len() == 1 { 2 } else { 1 };
         if self.voters.len() < self.reachable && self.candidates.len() >= missing {
@@ -278,7 +278,7 @@ impl<'a> Planner<'a> {
 
     /// Removes lost voters that cannot be replaced, because they raise the quorum. With two of five
     /// lost, three voters survive a failure and five do not. An odd set stays unless the removal
-    /// helps; an even one always has one too many.
+    /// helps; an even set always has one voter too many.
     fn drop_lost(&mut self) -> Option<Step> {
         if self.voters.len() <= self.reachable {
             return None;
@@ -382,7 +382,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Makes the best spare a standby when there are too few. Missing and replaced voters come from
-    /// the standbys, so they are counted too.
+    /// the standbys, so the wanted number covers them too.
     fn fill_standbys(&mut self) -> Option<Step> {
         let have = self.assessment.with_role(Role::Standby).count();
         let want = self.policy.standbys.max(self.wanted_voters());
@@ -516,7 +516,8 @@ impl<'a> Planner<'a> {
 
     // ---- preferences
 
-    /// How many standbys are needed as voters: for missing ones, and for those to be replaced.
+    /// How many standbys are needed as voters: for missing voters, and for voters that are to be
+    /// replaced.
     fn wanted_voters(&self) -> usize {
         let voters = self.assessment.with_role(Role::Voter);
         let staying = voters.filter(|member| !member.should_be_replaced(self.policy));
@@ -611,8 +612,8 @@ impl<'a> Planner<'a> {
             .map(|member| member.id)
     }
 
-    /// Notes a silent voter that is not lost yet. This comes first, because operators want to know
-    /// it most.
+    /// Notes a silent voter that is not lost yet. This note comes first, because it matters most to
+    /// operators.
     fn note_silent_voter(&mut self) {
         let silent =
             self.assessment

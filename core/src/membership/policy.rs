@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The planner's settings. They are the same on every node that may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Voters wanted for 1, 2, 3 … members. The last number holds for every larger cluster. Each is
-    /// odd.
+    /// Voters wanted for 1, 2, 3 … members. The last number holds for every larger cluster. Each
+    /// number is odd.
     pub voters_by_members: Vec<usize>,
     /// Standbys wanted in addition to the voters.
     pub standbys: usize,
@@ -93,7 +93,7 @@ impl Policy {
     #[must_use]
     pub fn aims(&self) -> String {
         let mut voters: Vec<usize> = (1..=9).map(|members| self.voters_wanted(members)).collect();
-        // Equal numbers at the end add nothing, so that equal settings give equal texts.
+        // Repeated numbers at the end are dropped, so that equal settings give equal texts.
         while voters.len() > 1 && voters[voters.len() - 1] == voters[voters.len() - 2] {
             voters.pop();
         }

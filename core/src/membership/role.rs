@@ -55,7 +55,7 @@ impl Role {
     }
 
     /// Checks a change of role. A node gains data one role at a time, so that only a node that can
-    /// follow the log ever votes. It gives data up one role at a time, so that a voter that was
+    /// follow the log ever votes. A node gives data up one role at a time, so that a voter that was
     /// merely slow keeps its data.
     ///
     /// ```text
@@ -121,7 +121,7 @@ pub enum Duty {
 pub enum Signer {
     /// The node has confirmed that the key is on its disk.
     Held,
-    /// It has not.
+    /// The node has not confirmed the key.
     Missing,
 }
 

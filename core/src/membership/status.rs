@@ -63,10 +63,12 @@ use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::proto::store;
 use crate::runtime::WallTime;
 
-/// A clock that is further off causes a warning, because expiry and certificates depend on clocks.
+/// A clock that is off by more than this causes a warning, because expiry and certificates depend
+/// on clocks.
 const CLOCK_LIMIT_MS: i64 = 1_000;
 
-/// A sync that takes longer causes a warning, because election timeouts assume faster disks.
+/// An fsync that takes longer than this causes a warning, because election timeouts assume faster
+/// disks.
 const SYNC_LIMIT_MS: f64 = 100.0;
 
 /// How many failures the cluster survives now.
@@ -75,7 +77,7 @@ const SYNC_LIMIT_MS: f64 = 100.0;
 pub enum Availability {
     /// Any one node may fail.
     HighlyAvailable,
-    /// It works, but the next lost voter stops it.
+    /// The cluster works, but the next lost voter stops it.
     Available,
     /// A quorum is available, but the leader's disk has no room for writes.
     ReadOnly,
@@ -100,8 +102,8 @@ pub struct Status {
     pub voters: VoterStatus,
     /// The failure domains.
     pub failure_domains: DomainStatus,
-    /// Whether the cluster has its signing key, as far as its voters have said. Without it no
-    /// machine can join, and no certificate is renewed.
+    /// Whether the cluster has its signing key, as far as its voters have reported. Without the key
+    /// no machine can join, and no certificate is renewed.
     pub signing_key: bool,
     /// Every member, by id.
     pub nodes: Vec<NodeStatus>,
@@ -163,7 +165,7 @@ pub struct NodeStatus {
     pub report: NodeReport,
 }
 
-/// A node's report of itself. Empty until the node has answered this leader.
+/// A node's report of itself. Empty until the node has responded to this leader.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct NodeReport {
     /// The version that it runs.
@@ -184,7 +186,7 @@ pub struct NodeReport {
     pub other_aims: Option<String>,
 }
 
-/// The planner's answer as data.
+/// The planner's response as data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum PlannerStatus {
@@ -250,8 +252,8 @@ impl Status {
         }
     }
 
-    /// How far most clocks are ahead of the leader's, in milliseconds. The leader's may be the
-    /// wrong one.
+    /// How far most clocks are ahead of the leader's, in milliseconds. The leader's clock may be
+    /// the wrong one.
     fn usual_clock(&self) -> i64 {
         let told = self.nodes.iter();
         let mut ahead: Vec<i64> = told.filter_map(|node| node.report.clock_ahead_ms).collect();
@@ -411,7 +413,7 @@ fn voter_status(assessment: &Assessment) -> VoterStatus {
     }
 }
 
-/// Whether a voter that responds has the signing key, or has yet to say.
+/// Whether some voter holds the signing key, or a responding voter has not reported yet.
 fn has_signing_key(reports: &BTreeMap<NodeId, NodeReport>, assessment: &Assessment) -> bool {
     let mut voters = assessment.with_role(Role::Voter);
     voters.any(|voter| {

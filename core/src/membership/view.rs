@@ -1,8 +1,8 @@
 //! The member view: members, roles, addresses, removed ids and trusted CAs as of one log index.
 //!
-//! Nodes with a state database derive it from there. A spare has none, so the leader sends it the
-//! view. Every node keeps its newest view on disk, to find the cluster after a restart. A view
-//! takes a few kilobytes.
+//! Nodes with a state database derive the view from their state. A spare has no state, so the
+//! leader sends it the view. Every node keeps its newest view on disk, to find the cluster after a
+//! restart. A view takes a few kilobytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -189,7 +189,7 @@ impl SharedView {
         &self.1
     }
 
-    /// Keeps the address at which `node` has answered, if the view does not list it.
+    /// Keeps the address at which `node` has responded, if the view does not list it.
     pub fn note_reached(&self, node: NodeId, address: &str) {
         let view = self.get();
         let row = view.members.get(&node);

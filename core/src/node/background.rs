@@ -22,8 +22,8 @@ use crate::raft::replica::Replica;
 use crate::runtime::{self, Task};
 use crate::storage::disk_space::SpaceLimits;
 
-/// Starts every background task but [`RaftKeeper`](super::guards::raft_keeper::RaftKeeper), whose end is
-/// the node's.
+/// Starts every background task except [`RaftKeeper`](super::guards::raft_keeper::RaftKeeper),
+/// whose end also ends the node.
 pub(super) fn start(node: &NodeHandle) -> Vec<Task<()>> {
     let replica = || Arc::clone(&node.context.replica);
     let record = || Arc::clone(&node.context.record);
@@ -119,7 +119,7 @@ impl StateWatch {
         }
     }
 
-    /// Reads until the disk can be read, since a change is announced only once.
+    /// Retries until the members can be read, because a change is announced only once.
     async fn learn_change(&self) {
         while self.members.read().is_err() {
             runtime::sleep(self.replica.timing().heartbeat() * 10).await;
@@ -127,8 +127,8 @@ impl StateWatch {
     }
 }
 
-/// Follows the member view: a node that does not vote any more deletes the signing key and renews
-/// its certificate, and forgets what spares once acknowledged.
+/// Follows the member view. A node that no longer votes deletes the signing key and renews its
+/// certificate. Every node forgets the positions that spares once acknowledged.
 struct ViewWatch {
     replica: Arc<Replica>,
     members: Arc<KnownMembers>,
@@ -152,7 +152,8 @@ impl ViewWatch {
                 self.certificates.renew_if_due().await;
             }
             voted = votes;
-            // Once more when it is no spare any more: a late answer may have been remembered.
+            // A former spare is forgotten once more, because a late response may have been
+            // remembered meanwhile.
             let spares = view.members.values().filter(|row| row.role == spare);
             let spares: BTreeSet<_> = spares.map(|row| NodeId(row.id)).collect();
             for node in spares.union(&were_spares) {
@@ -181,8 +182,9 @@ impl HistorySweeper {
 
 /// Proposes the first command of a cluster, which names the cluster and its first node.
 ///
-/// The first node proposes it until it is applied, so a crash between Raft's own first entry and
-/// this one does no harm. Its content was written to disk before the first start.
+/// The first node repeats the proposal until it is applied, so a crash between Raft's own first
+/// entry and this one does no harm. The command's content was written to disk before the first
+/// start.
 struct FirstCommand {
     replica: Arc<Replica>,
     record: Arc<RecordFile>,

@@ -1,4 +1,4 @@
-//! The configuration of a node. Its author has checked the values already.
+//! The configuration of a node. The caller has checked the values already.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ pub struct NodeConfig {
     pub listen_peer: String,
     /// How the other nodes reach this one, the best first.
     pub advertise_peer: Vec<String>,
-    /// Addresses of other members that are tried beside those in the member table, for when all
-    /// have moved.
+    /// Addresses of other members that are tried beside those in the member table. They help when
+    /// all members have moved.
     pub find_members: Vec<String>,
-    /// How clients reach this one, as URLs; none when only this machine's can.
+    /// The URLs by which clients reach this node. Empty when only local clients can.
     pub advertise_client: Vec<String>,
     /// Nodes of one domain fail together: a rack, a room, a site.
     pub failure_domain: String,
-    /// The planner's aims when this node leads. They should be the same on every node.
+    /// The planner's settings when this node leads. They should be the same on every node.
     pub policy: Policy,
     /// Raft's times, before they are fitted to the disk, and when its log is cut.
     pub timing: Timing,
@@ -37,13 +37,14 @@ pub struct NodeConfig {
     pub client_access: ClientAccess,
     /// The keys of JSON Web Tokens. Without them users get tokens that the members sign.
     pub jwt: Option<Arc<Jwt>>,
-    /// Connections of clients at a time.
+    /// The most concurrent connections of clients.
     pub max_client_connections: u32,
     /// The cluster takes no writes while the database is larger than this, in bytes.
     pub quota_bytes: Option<u64>,
     /// Below this much free space the node takes no writes.
     pub min_free_bytes: u64,
-    /// Given back when the disk is full, so that what is in flight still fits.
+    /// Disk space that the node reserves, and releases when the disk is full so that writes in
+    /// flight still fit.
     pub reserve_bytes: u64,
     /// How long a stopping node waits for requests in progress.
     pub drain: Duration,
@@ -54,7 +55,7 @@ pub struct NodeConfig {
 pub enum ClientAccess {
     /// No authentication, in plain text. This is safe only where no other machine can connect.
     Anyone,
-    /// By the operating system: they are served in plain text on a socket in the file system.
+    /// By the operating system: clients are served in plain text on a Unix socket.
     SameUser,
     /// By a certificate of the cluster, over TLS.
     Certificate,

@@ -1,7 +1,7 @@
 //! A stream of appends to one peer that stays open.
 //!
 //! A leader makes the same call twenty to a thousand times a second. On an open stream each costs a
-//! message and an answer. A call of its own would also cost headers, a task and a deadline on both
+//! message and a response. A call of its own would also cost headers, a task and a deadline on both
 //! sides.
 
 use futures_util::stream::unfold;
@@ -12,9 +12,9 @@ use super::peers::Client;
 use crate::proto::peer::{AppendRequest, AppendResponse};
 use crate::transport::LongLived;
 
-/// An open stream on which nothing is on its way. [`Self::ask`] takes the stream and returns it
-/// with the answer. Otherwise an answer that came too late would be taken for the answer to the
-/// next append.
+/// An open stream with no append in flight. [`Self::ask`] consumes the stream and returns it with
+/// the response. A cancelled call thus drops the stream, and its late response cannot be mistaken
+/// for the response to the next append.
 pub struct AppendStream {
     appends: mpsc::Sender<AppendRequest>,
     answers: Streaming<AppendResponse>,
@@ -32,7 +32,7 @@ impl AppendStream {
         append: AppendRequest,
     ) -> Result<(AppendResponse, Self), Status> {
         let (appends, outgoing) = mpsc::channel(1);
-        // There is room for one.
+        // The new channel has room for one message.
         let _ = appends.try_send(append);
         let outgoing = unfold(outgoing, |mut outgoing| async {
             let append = outgoing.recv().await?;
@@ -44,12 +44,12 @@ impl AppendStream {
         Self { appends, answers }.answer().await
     }
 
-    /// Sends `append`, waits for the answer, and returns the stream with it.
+    /// Sends `append`, waits for the response, and returns the stream with it.
     ///
     /// # Errors
     /// When the stream has ended, with the peer's reason if it gave one.
     pub async fn ask(self, append: AppendRequest) -> Result<(AppendResponse, Self), Status> {
-        // If the stream has ended, the reason comes instead of an answer.
+        // If the stream has ended, the reason comes instead of a response.
         let _ = self.appends.send(append).await;
         self.answer().await
     }

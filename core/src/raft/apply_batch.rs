@@ -1,7 +1,7 @@
 //! A batch of committed entries on its way into the state, in one SQLite transaction.
 //!
-//! A batch ends early where its answers have become many bytes. Where no client waits for the
-//! answers, as on a follower, nothing is read for them.
+//! A batch ends early when its responses grow large. If no client waits for a response, as on a
+//! follower, the state reads nothing to build it.
 
 use std::collections::VecDeque;
 
@@ -12,20 +12,20 @@ use crate::proto::store;
 use crate::runtime;
 use crate::state::{Durability, Response, State, StateError, check, decode, is_brief};
 
-/// Bytes of answers after which a batch ends. The answer to a single entry may be larger.
+/// Bytes of responses after which a batch ends. The response to a single entry may be larger.
 const RESPONSE_BYTES: usize = 16 << 20;
-/// Bytes of commands after which batches are committed. Until then they share one commit. Most of
-/// their pages fit the writer's cache then.
+/// Batches share one SQLite commit until their commands reach this many bytes. Most of their pages
+/// then still fit the writer's cache.
 const HELD_BYTES: usize = 4 << 20;
 /// A batch with more entries than this is not brief.
 const BRIEF_ENTRIES: usize = 16;
-/// A batch with more bytes of commands than this is not brief. A brief one is applied on the task,
-/// and so the thread, that everything else of the node runs on.
+/// A batch with more bytes of commands than this is not brief. A brief batch is applied inline, on
+/// the thread that runs the rest of the node.
 const BRIEF_BYTES: usize = 64 << 10;
 
 /// The result of applying one part of a batch.
 pub(super) struct AppliedPart {
-    /// The answer to each entry, if a client waits for it.
+    /// The response to each entry, if a client waits for it.
     pub(super) answers: Vec<Option<Response>>,
     /// The last of the entries.
     pub(super) last: store::LogId,
@@ -49,7 +49,7 @@ struct DecodedEntry {
     command: Option<store::Command>,
     membership: Option<store::Membership>,
     bytes: usize,
-    /// Whether a client waits for its answer.
+    /// Whether a client waits for its response.
     awaited: bool,
 }
 
@@ -87,7 +87,7 @@ impl Batch {
                 .all(|entry| brief(&entry.command) && entry.membership.is_none())
     }
 
-    /// Applies the entries, or the first of them when their answers are large.
+    /// Applies the entries, or the first of them when their responses are large.
     pub(super) fn apply(
         mut self,
         state: &mut State,
@@ -167,7 +167,7 @@ mod tests {
     use crate::state::command;
     use crate::storage::sqlite::{Databases, OpenMode};
 
-    /// Applies the commands from `index` on, and returns the sizes of the answers of each part.
+    /// Applies the commands from `index` on, and returns the sizes of the responses of each part.
     fn in_parts(
         state: &mut State,
         index: u64,
@@ -239,7 +239,7 @@ mod tests {
                 assert_eq!(lengths, [10]);
                 assert!(parts.iter().flatten().all(|answer| *answer == 0));
             }
-            // A command whose answer is too large is applied all the same.
+            // A command whose response is too large is applied all the same.
             let weights = in_parts(&mut state, 15, vec![read_all_often.clone()], awaited).concat();
             assert!(weights[0] < 1_000, "{weights:?}");
             assert_eq!(state.revision().0, 6);

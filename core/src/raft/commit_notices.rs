@@ -1,13 +1,14 @@
-//! Notices of commits, which wait a moment for entries to travel with.
+//! Commit notices, which are held back briefly so that entries can carry the commit index instead.
 //!
 //! When a write is committed, openraft notifies each follower at once, in an append without
-//! entries. A client that writes again as soon as it was answered causes the next entries a moment
+//! entries. A client that writes again right after its response causes the next entries a moment
 //! later, and these carry the same commit index. With one client every second message was such a
-//! notice. So a notice is held back for a little, and dropped when entries come. Reads do not need
-//! it sooner: a read index brings its own heartbeat, which carries the commit index too.
+//! notice. So a notice is held back briefly, and dropped when entries come. Reads do not need the
+//! notice sooner: a read index brings its own heartbeat, which carries the commit index too.
 //!
-//! Watchers do need it, because a follower sends an event only after it has heard of the commit. So
-//! a follower says in each answer whether it has watchers, and then gets its notices at once.
+//! Watchers do need the notice, because a follower sends an event only after it has heard of the
+//! commit. So a follower says in each response whether it has watchers, and then gets its notices
+//! at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,9 +20,9 @@ use openraft::raft::AppendEntriesRequest;
 use super::types::Types;
 use crate::runtime;
 
-/// Passes the requests of `appends` on, and holds notices of a commit back for up to `timeout`.
-/// The first request is never held: a heartbeat and a probe, which expect their own answer, are the
-/// only ones of their stream. Nothing is held while `watched` is set.
+/// Passes the requests of `appends` on, and holds notices of a commit back for up to `timeout`. The
+/// first request is never held: a heartbeat or a probe expects its own response and is the only
+/// request of its stream. Nothing is held while `watched` is set.
 pub fn with_notices_held<S>(
     appends: S,
     timeout: Duration,

@@ -23,26 +23,26 @@ impl Trimming {
     };
 }
 
-/// The three times of Raft, from one number, and when its log is cut short.
+/// Raft's timeouts, all derived from the heartbeat interval, and the limits of the log's length.
 ///
 /// The defaults fit a local network and disks that sync within a few milliseconds: a leader that
-/// dies is replaced in about half a second. On a slow disk or a long line everything is scaled by
-/// the heartbeat alone, so that the proportions that the protocol needs stay.
+/// dies is replaced in about half a second. For a slow disk or link only the heartbeat is changed,
+/// and the timeouts keep their ratios to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     heartbeat: Duration,
     trimming: Trimming,
 }
 
-/// The heartbeat when nothing else is said.
+/// The default heartbeat interval.
 pub const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// An election takes two writes with an fsync on a majority. The shortest timeout is at least so
+/// An election takes two writes with an fsync on a majority. The shortest timeout is at least this
 /// many fsyncs long: with fewer, votes are split again and again and no leader is elected.
 const SYNCS_IN_A_TIMEOUT: u32 = 10;
 
 impl Timing {
-    /// From the heartbeat interval.
+    /// Derives the timing from the heartbeat interval.
     #[must_use]
     pub const fn new(heartbeat: Duration) -> Self {
         Self {
@@ -70,7 +70,7 @@ impl Timing {
         (self.heartbeat * 3, self.heartbeat * 6)
     }
 
-    /// The same proportions, slow enough for a disk whose fsync takes `sync`.
+    /// Scales the timing up, if necessary, for a disk whose fsync takes `sync`.
     #[must_use]
     pub fn fit_for(self, sync: Duration) -> Self {
         let (shortest, _) = self.election();
@@ -112,11 +112,12 @@ impl Timing {
             // counts as one step.
             install_snapshot_timeout: 600_000,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(snapshot_every),
-            // A follower that is further behind than the log is ever long gets a snapshot.
+            // A follower gets a snapshot when it lags by more than the greatest length of the log.
             replication_lag_threshold: snapshot_every + keep,
             max_in_snapshot_log_to_keep: keep,
             purge_batch_size: (keep / 10).max(1),
-            // A leader that can send but not hear would keep its followers quiet for ever.
+            // A leader that can send but not receive would otherwise keep its followers from
+            // electing another one for ever.
             quorum_loss_probe_interval: Some(2 * millis(longest)),
             // Pre-vote: a node that comes back from a partition must not depose a leader that
             // everyone else hears.
@@ -125,8 +126,8 @@ impl Timing {
             // rolled back.
             enable_leader_restore: Some(false),
             allow_log_reversion: Some(false),
-            // The default grows to a second, and answered heartbeats do not end it. A quorum that
-            // is back would commit nothing for so long.
+            // The default backoff grows to a second, and successful heartbeats do not reset it. A
+            // quorum that has returned would commit nothing for that long.
             backoff: "200ms ...200ms".to_owned(),
             ..openraft::Config::default()
         }
@@ -139,7 +140,8 @@ impl Default for Timing {
     }
 }
 
-/// No disk is waited for longer than this: an election then takes ten to twenty seconds.
+/// The timing is scaled for an fsync of at most this duration. An election then takes ten to twenty
+/// seconds.
 const SLOWEST_SYNC: Duration = Duration::from_secs(1);
 
 /// The configured timing, and the fsync of a disk that was too slow for it.
@@ -166,10 +168,10 @@ impl FittedTiming {
         self.configured.fit_for(slow)
     }
 
-    /// Fits the timing to a disk whose fsync takes `sync`, and answers whether it is longer now.
+    /// Fits the timing to a disk whose fsync takes `sync`, and returns whether the timeouts grew.
     ///
-    /// Raft starts anew for each change, which costs an election. The time of an fsync varies, so
-    /// the timing stays until it is too short by half.
+    /// Each change restarts Raft, which costs an election. The time of an fsync varies, so the
+    /// timing changes only when the disk needs more than 1.5 times the current timeouts.
     pub(super) fn refit(&self, sync: Duration) -> bool {
         let sync = sync.min(SLOWEST_SYNC);
         let needed = self.configured.fit_for(sync).heartbeat();

@@ -10,14 +10,13 @@ use super::types::{self, Entry, LogId, Membership, Payload, StoredMembership, Vo
 use crate::ids::NodeId;
 use crate::proto::store;
 
-/// No index or term is greater. SQLite's numbers end behind it, and openraft counts one further.
+/// The largest valid index or term. SQLite's integers end one above it, and openraft may add one.
 pub const LAST_NUMBER: u64 = i64::MAX as u64 - 1;
 
-/// No peer is believed a term that is further beyond this node's own.
+/// A peer's term is rejected when it exceeds this node's term by more than this.
 ///
-/// Each election takes the next term. A node that adopted one near the end of the numbers would
-/// spread it, and no leader could be elected any more. At ten elections a second this bound is 13
-/// years away.
+/// Each election takes the next term. A node that adopted a term near the maximum would spread it,
+/// and no leader could be elected any more. At ten elections a second this bound is 13 years away.
 const FURTHEST_TERM: u64 = 1 << 32;
 
 /// The error for a message that decodes but makes no sense.
@@ -46,7 +45,7 @@ pub fn log_id_in(id: &store::LogId) -> LogId {
 /// From the wire. A peer that remembers nothing sends the lowest position.
 ///
 /// # Errors
-/// When no node can have been there: a number is too large, or the entry is of a later term.
+/// When the position is impossible: a number is too large, or the entry's term is above `term`.
 pub fn position_in(term: u64, last: Option<store::LogId>) -> io::Result<PeerPosition> {
     let last = last.unwrap_or_default();
     if term.max(last.index) > LAST_NUMBER || last.term > term {
@@ -56,7 +55,7 @@ pub fn position_in(term: u64, last: Option<store::LogId>) -> io::Result<PeerPosi
     Ok(PeerPosition { term, last })
 }
 
-/// The part of a position that is an entry, to the wire.
+/// The log id of a position, in its wire form.
 #[must_use]
 pub fn last_of(position: PeerPosition) -> store::LogId {
     let (term, index) = position.last;
@@ -101,11 +100,12 @@ pub fn required_vote(vote: Option<&store::Vote>, own: Option<&Vote>) -> io::Resu
     Ok(vote_in(vote))
 }
 
-/// The vote that another node answers with to `me`. openraft adopts a higher one.
+/// Decodes the vote in a response to the node `me`. openraft adopts it if it is higher than its
+/// own.
 ///
 /// # Errors
-/// As [`required_vote`], or when it is one of this node that this node has never cast. A leader
-/// that adopted it would take itself for a candidate and a leader at the same time.
+/// As [`required_vote`], or when the vote names this node in a term that it has not reached. A
+/// leader that adopted such a vote would take itself for a candidate and a leader at the same time.
 pub fn answered_vote(
     vote: Option<&store::Vote>,
     own: Option<&Vote>,
@@ -122,7 +122,7 @@ pub fn answered_vote(
 /// The vote by which `leader` leads.
 ///
 /// # Errors
-/// As [`required_vote`], or when it is not one that a quorum has granted to that node.
+/// As [`required_vote`], or when the vote is not a committed vote for `leader`.
 pub fn leaders_vote(
     vote: Option<&store::Vote>,
     own: Option<&Vote>,
@@ -138,8 +138,8 @@ pub fn leaders_vote(
 /// The vote that `candidate` asks for.
 ///
 /// # Errors
-/// As [`required_vote`], or when it is for another node or claims to be granted already: whoever
-/// adopts a granted vote follows that node.
+/// As [`required_vote`], or when the vote is for another node or claims to be committed. A node
+/// that adopts a committed vote follows the node that it names.
 pub fn candidates_vote(
     vote: Option<&store::Vote>,
     own: Option<&Vote>,
@@ -214,8 +214,8 @@ pub fn entry_out(entry: &Entry) -> store::Entry {
     }
 }
 
-/// Copies a command into memory of its own. prost decodes a slice of the whole message, so that an
-/// entry of a few hundred bytes in the log's memory would keep a buffer of eight thousand.
+/// Copies a command into memory of its own. prost returns a slice of the whole message. An entry of
+/// a few hundred bytes in the log's memory would otherwise keep a buffer of 8,000 bytes alive.
 #[must_use]
 pub fn command_in(slice: &Bytes) -> Bytes {
     Bytes::copy_from_slice(slice)

@@ -2,9 +2,9 @@
 //!
 //! A commit writes each page that it changed twice, and most puts change the same few pages: the
 //! end of `history`, the counters. So the state is committed rarely, in the transaction that
-//! [`Batch::hold`](crate::state::Batch::hold) keeps open, and a client is answered as soon as its
-//! command is applied. The client must find its own write when it reads next. So a short read runs
-//! inside the transaction ([`State::range_held`]), and every other reader of the state calls
+//! [`Batch::hold`](crate::state::Batch::hold) keeps open, and a client gets its response as soon as
+//! its command is applied. The client must find its own write when it reads next. So a short read
+//! runs inside the transaction ([`State::range_held`]), and every other reader of the state calls
 //! [`DeferredCommit::commit`] first.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -16,8 +16,8 @@ use crate::metrics::Histogram;
 use crate::runtime::{self, Worker, watch};
 use crate::state::{Feed, State, StateError};
 
-/// Everything applied is committed after so long at the latest, read or not. An idle node has
-/// nothing left to write.
+/// The longest time that applied commands stay uncommitted in SQLite, even if nobody reads. An idle
+/// node thus has nothing left to write.
 const LONGEST: Duration = Duration::from_secs(1);
 
 /// The open transaction of the state, which readers do not see yet.
@@ -26,14 +26,14 @@ pub struct DeferredCommit {
     worker: Worker,
     status: Arc<Status>,
     feed: Feed,
-    /// Counts held batches, for the task that commits in the end.
+    /// Counts held batches. It wakes the task that commits them after [`LONGEST`].
     held: watch::Sender<u64>,
     commit_times: Arc<Histogram>,
 }
 
 /// The status of the transaction. It is changed under the state's lock.
 struct Status {
-    /// Something is held. Stays set when it could not be committed.
+    /// Whether a batch is held. It stays set when the commit has failed.
     holding: AtomicBool,
     /// A held batch could not be committed.
     lost: AtomicBool,
@@ -54,7 +54,7 @@ impl Clone for DeferredCommit {
 }
 
 impl DeferredCommit {
-    /// Watches over `state`, which is written on `worker`.
+    /// Manages the open transaction of `state`, which is written on the thread `worker`.
     pub fn new(state: Arc<Mutex<State>>, worker: Worker) -> Self {
         let (revision, feed, commit_times) = {
             let state = lock(&state);
@@ -66,7 +66,8 @@ impl DeferredCommit {
             revision: AtomicI64::new(revision),
         });
         let (held, seen) = watch::channel(0);
-        // The task ends when the last `DeferredCommit` is gone. It keeps no state open until then.
+        // The task ends when the last `DeferredCommit` is gone. It holds a weak reference, so it
+        // does not keep the state open.
         drop(runtime::spawn(commit_later(
             Arc::downgrade(&state),
             worker.clone(),
@@ -103,7 +104,7 @@ impl DeferredCommit {
     }
 
     /// Runs a `job` that takes a few microseconds. It runs on the caller's thread, unless the
-    /// worker is busy: a hand-over to the worker costs more than the job.
+    /// worker thread is busy: a hand-over to the worker costs more than the job.
     pub async fn run_brief<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut State) -> T + Send + 'static,
@@ -133,7 +134,7 @@ impl DeferredCommit {
     /// Commits everything that is applied, so that readers see it.
     ///
     /// # Errors
-    /// When it cannot be committed. The state can do nothing more then.
+    /// When the commit fails. The state is unusable afterwards.
     pub async fn commit(&self) -> Result<(), StateError> {
         if !self.is_holding() {
             return Ok(());
@@ -164,7 +165,7 @@ impl DeferredCommit {
 }
 
 impl Status {
-    /// Answers whether something is held.
+    /// Copies the status from `state`, and returns whether a batch is held.
     fn note(&self, state: &State) -> bool {
         let (holding, lost) = (state.is_holding(), state.is_lost());
         self.holding.store(holding || lost, Ordering::SeqCst);
@@ -197,7 +198,7 @@ async fn commit_later(
             committed
         });
         if let Err(error) = committed.await {
-            // The instance of Raft is ended over it.
+            // The state is now marked as lost, which ends the Raft instance.
             tracing::error!(%error, "applied commands could not be committed to the database");
         }
     }

@@ -1,38 +1,38 @@
 //! Keeps a restarted node from electing a leader that lacks what this node has acknowledged.
 //!
-//! The rollback check compares this node's disk with what its peers remember of it. They write that
-//! down once a second at most, so a peer that lost its power has forgotten the last moments. If
-//! this node's disk was rolled back by the same moments, nobody notices. It would then vote for a
-//! candidate that lacks a committed entry.
+//! The rollback check compares this node's disk with what its peers remember of it. The peers
+//! persist that memory once a second at most, so a peer that lost its power has forgotten the last
+//! moments. If this node's disk was rolled back by the same moments, nobody notices. This node
+//! would then vote for a candidate that lacks a committed entry.
 //!
 //! A peer that counted on an acknowledgement of this node has the entry in its own log. So after a
-//! start this node also holds candidates to the longest log among the voters that answered it. That
-//! is the election restriction of Raft ("In Search of an Understandable Consensus Algorithm",
-//! section 5.4.1), applied on behalf of another voter.
+//! start this node also requires a candidate's log to be as up to date as the longest log among the
+//! voters that responded. That is the election restriction of Raft ("In Search of an Understandable
+//! Consensus Algorithm", section 5.4.1), applied on behalf of another voter.
 //!
-//! The voter with that log can be elected. As long as it answers, the others wait for it. If it is
-//! gone, they go on without it after a moment: then two nodes have failed, one of them by the
-//! rollback.
+//! The voter with the longest log can be elected. As long as that voter responds, this node waits
+//! for its election. If that voter is gone, the restriction ends after a timeout. Two nodes have
+//! then failed, one of them by the rollback.
 
 use std::time::Duration;
 
 use crate::ids::NodeId;
 use crate::runtime::Instant;
 
-/// The restriction ends after so long in any case.
+/// The restriction ends after this long in any case.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// Term and index of the last entry of a log.
 type End = (u64, u64);
 
-/// The log that a leader must have so that this node votes for it.
+/// The log that a candidate must have to get this node's vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ElectionRestriction {
     /// The end of the longest log, and the voter that has it.
     longest: Option<(End, NodeId)>,
-    /// When the restriction ends, unless that voter answers again.
+    /// When the restriction ends, unless that voter responds again.
     until: Instant,
-    /// When it ends even then.
+    /// When the restriction ends even if that voter still responds.
     at_latest: Instant,
 }
 
@@ -42,12 +42,12 @@ impl ElectionRestriction {
         self.longest = self.longest.max(Some((last, voter)));
     }
 
-    /// Begins to hold at `now`, for as long as a voter may be silent.
+    /// Starts the restriction at `now`. It ends when the voter has been silent for `timeout`.
     pub(super) fn begin(&mut self, now: Instant, timeout: Duration) {
         (self.until, self.at_latest) = (now + timeout, now + LONGEST);
     }
 
-    /// Notes that the voter with the longest log has answered at `now`.
+    /// Notes that the voter with the longest log has responded at `now`.
     pub(super) fn prolong(&mut self, now: Instant, timeout: Duration) {
         self.until = (now + timeout).min(self.at_latest);
     }
@@ -74,7 +74,7 @@ mod tests {
         Instant::default() + SECOND * seconds
     }
 
-    /// That of two voters, from second 10 on.
+    /// A restriction from the logs of two voters, which starts at second 10.
     fn restriction() -> ElectionRestriction {
         let mut restriction = ElectionRestriction::default();
         restriction.add(NodeId(2), (4, 90));
@@ -100,7 +100,7 @@ mod tests {
         restriction.prolong(at(12), SECOND * 3);
         assert_eq!(waits(&restriction, at(14)), Some(NodeId(2)));
         assert_eq!(waits(&restriction, at(15)), None);
-        // A voter that answers and is never elected must not stop the others for ever.
+        // A voter that responds and is never elected must not stop the others for ever.
         restriction.prolong(at(69), SECOND * 3);
         assert_eq!(waits(&restriction, at(69)), Some(NodeId(2)));
         assert_eq!(waits(&restriction, at(70)), None);

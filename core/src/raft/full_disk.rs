@@ -2,7 +2,8 @@
 //!
 //! Compaction and deletion are the way out, so the node still takes them. A deletion needs some
 //! space itself, because it writes a row for each key. So the node refuses other writes while there
-//! is still room for deletions. One that needs more than that is refused, and has to be split.
+//! is still room for deletions. A deletion that needs more room than is left is refused, and has to
+//! be split.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,17 +23,17 @@ use crate::state::reader_pool::Readers;
 use crate::state::{StateError, frees_space};
 use crate::storage::free_pages::Shrink;
 
-/// Free space that no deletion may count on: the log and its write-ahead log need it.
+/// Free space that deletions may not use, because the log and its write-ahead log need it.
 const KEPT_BYTES: u64 = 8 << 20;
 
-/// Disk that a rewrite of the log may take. A longer log is left as it is: while it is written anew
-/// no entry can be added, and most of its free pages will be needed again.
+/// The most disk space that a rewrite of the log may take. A longer log is not rewritten: no entry
+/// can be added during a rewrite, and most of its free pages will be needed again.
 const LOG_REWRITE_BYTES: u64 = 24 << 20;
 
 /// Decides which commands a node takes when its disk is nearly full.
 pub struct FullDisk {
     /// The disk is nearly full. Other writes are refused before openraft sees them, because an
-    /// error of the log would end its instance.
+    /// error of the log would end the Raft instance.
     is_full: Arc<AtomicBool>,
     directory: PathBuf,
     /// Weak, because the databases can be opened again only when no reader is left.
@@ -68,7 +69,7 @@ impl FullDisk {
         needed <= free.saturating_sub(KEPT_BYTES)
     }
 
-    /// The places of the encoded commands that the node does not take.
+    /// The positions in `commands` of the commands that the node refuses.
     pub async fn refused(&self, commands: &[Bytes]) -> BTreeSet<usize> {
         let mut refused = BTreeSet::new();
         if !self.is_full.load(Ordering::Relaxed) {

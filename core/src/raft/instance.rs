@@ -1,8 +1,8 @@
 //! A running Raft instance, and the one place where a replica keeps it.
 //!
 //! An IO error ends an openraft instance for good. A replica then starts another one over the same
-//! files, which must not be open anywhere. So whoever needs the instance looks it up at each use,
-//! and keeps nothing of it that holds the stores open.
+//! files, which must not be open anywhere. So callers look the instance up at each use, and keep no
+//! handle that holds the stores open.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,12 +33,14 @@ pub(super) struct Instance {
     pub(super) proposer: Proposer,
     pub(super) read_index: ReadIndex,
     pub(super) progress: Progress,
-    /// The index that an earlier run knew to be committed, or that one of this process has applied.
+    /// The index that this instance must apply before it serves reads. It is the higher of the
+    /// stored commit index and the last index that an earlier instance in this process applied.
     pub(super) recovered: u64,
 }
 
 impl Instance {
-    /// Whether the state has everything again that a client may have seen before this instance.
+    /// Whether the state again holds everything that a client may have read from an earlier
+    /// instance.
     pub(super) fn has_recovered(&self) -> bool {
         *self.progress.applied.borrow() >= self.recovered
     }
@@ -126,7 +128,7 @@ impl CurrentInstance {
     /// Waits until the instance has applied again what an earlier one knew to be committed.
     ///
     /// # Errors
-    /// When that does not come about within `timeout`.
+    /// When the entries are not applied within `timeout`.
     pub(super) async fn wait_recovered(&self, timeout: Duration) -> io::Result<()> {
         let waits = self.with(|instance| {
             let reached = instance.has_recovered();
@@ -147,7 +149,8 @@ impl CurrentInstance {
     }
 }
 
-/// Why openraft ended, if it did. After a panic it cannot say so itself: its metrics end.
+/// Why openraft ended, if it did. After a panic openraft reports no error; only its metrics channel
+/// closes.
 fn end_of(raft: &NodeRaft) -> Option<String> {
     let mut metrics = raft.metrics();
     let state = metrics.borrow_and_update().running_state.clone();

@@ -3,12 +3,13 @@
 //! purged ≤ durable point ≤ applied ≤ committed ≤ last
 //!
 //! * The log is purged only up to a durable point of the state, or a crash would lose entries that
-//!   neither of them has.
+//!   neither the log nor the state has.
 //! * Only committed entries are applied, or a client would be shown what never happened.
 //! * A committed entry is never truncated.
 //!
 //! The order is checked after each change of the log and after each apply, in release builds too. A
-//! breach is a bug, and the Raft instance ends over it before a client is answered from the result.
+//! violation is a bug. It ends the Raft instance before a client gets a response from the bad
+//! state.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,12 +17,12 @@ use super::convert;
 use super::types::LogId;
 use crate::state::Applied;
 
-/// How far the state has come. The state changes it under its own lock, the log reads it.
+/// The progress of the state. The state updates it under its own lock, and the log reads it.
 #[derive(Clone)]
 pub(super) struct StateProgress(Arc<Mutex<StatePositions>>);
 
 struct StatePositions {
-    /// The state as a start found it, or as the last snapshot made it.
+    /// The last entry of the state as it was found at the start, or of the last installed snapshot.
     installed: Option<LogId>,
     applied: Option<LogId>,
     /// The last durable point, which openraft is told is the current snapshot.

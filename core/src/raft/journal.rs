@@ -1,9 +1,9 @@
 //! The Raft log in SQLite: entries, vote, committed id, purged id, and the positions of the peers.
 //!
-//! Synchronous and without openraft's traits. One call of [`Journal::write`] is one transaction and
-//! one fsync, whatever the number of steps in it. [`super::log`] decides what goes together. Each
-//! row carries a checksum, because SQLite's pages do not. So a flipped bit is an error here, and
-//! never another command, another vote or another end of the log.
+//! This module is synchronous and implements no trait of openraft. One call of [`Journal::write`]
+//! is one transaction and one fsync, whatever the number of steps in it. [`super::log`] decides
+//! what goes together. Each row carries a checksum, because SQLite's pages do not. So a flipped bit
+//! is an error here, and never another command, another vote or another end of the log.
 
 use std::fmt;
 use std::ops::Range;
@@ -48,14 +48,15 @@ pub const LAYOUT: Layout = Layout {
         ALTER TABLE mark ADD COLUMN checksum INTEGER;
     ",
     ],
-    // Three entries with an object of 1 KiB fit one page. Half of the size would hold one, and
-    // leave half of it empty.
+    // Three entries with an object of 1 KiB fit one page. A page of 2 KiB would hold one entry and
+    // stay half empty.
     page_bytes: 4096,
     cache_kib: 1024,
     statements: 16,
     wal_bytes: 4 << 20,
     synced: true,
-    // It is short when the disk is full, so it can be written anew.
+    // The log is kept short when the disk is nearly full, so a rewrite of the whole file is
+    // affordable.
     shrinks_in_steps: false,
     // Each row has a checksum, and the indexes of the entries show whether one is missing.
     page_checksums: false,
@@ -80,7 +81,7 @@ pub enum Step {
 /// The position that a peer acknowledged to this node last: the highest term in which it
 /// acknowledged anything, and the last log id in that term.
 ///
-/// The term stands first in the order. A follower may rightly have a shorter log than it
+/// Positions are ordered by term first. A follower may rightly have a shorter log than it
 /// acknowledged once, after another leader truncated it, but then it has that leader's higher term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerPosition {
@@ -97,7 +98,7 @@ impl fmt::Display for PeerPosition {
     }
 }
 
-/// Facts that are written together with something else, because they may be lost.
+/// Facts that may be lost in a crash. They cause no fsync of their own and go with the next write.
 #[derive(Clone, Debug, Default)]
 pub struct Piggyback {
     /// The committed id, when it moved.
@@ -127,7 +128,7 @@ pub struct Contents {
     pub committed: Option<LogId>,
     /// The last known positions of the peers.
     pub peer_positions: Vec<(NodeId, PeerPosition)>,
-    /// How much of the file is in use, which is nearly all for entries.
+    /// The bytes of the file that are in use. Nearly all of them hold entries.
     pub bytes: u64,
 }
 
@@ -141,7 +142,8 @@ impl Journal {
     /// Opens the log of a node.
     ///
     /// # Errors
-    /// When it is missing and must not be made, when it is damaged, or when SQLite cannot open it.
+    /// When the database is missing and `mode` forbids creating it, when it is damaged, or when
+    /// SQLite cannot open it.
     pub fn open(databases: &Databases, mode: OpenMode) -> Result<(Self, Contents), DatabaseError> {
         let connection = databases.writer(&LAYOUT, Synchronous::Full, mode)?;
         let journal = Self {
@@ -177,8 +179,8 @@ impl Journal {
             .fact("committed")?
             .map(|bytes| self.decode::<store::LogId>(&bytes))
             .transpose()?;
-        // It was written behind the entries that it names, but they may have been lost or truncated
-        // since. A stale committed id is safe, one ahead of the log is not.
+        // The committed id was written after the entries that it covers, but those entries may have
+        // been lost or truncated since. A stale committed id is safe, one ahead of the log is not.
         let committed = committed.as_ref().map(convert::log_id_in).min(last);
         Ok(Contents {
             vote: vote.as_ref().map(convert::vote_in),
@@ -283,7 +285,8 @@ impl Journal {
                 }
             }
         }
-        // A checkpoint beside this write may have met the error that this write's own sync did not.
+        // A concurrent checkpoint may have met a disk error that this write's own fsync did not
+        // report.
         self.connection.check_writable()
     }
 }
@@ -310,7 +313,7 @@ fn write(
                     .execute([id.index])?;
                 set_fact(&transaction, "purged", &convert::log_id_out(id))?;
             }
-            // Not possible in a transaction.
+            // This step cannot run inside a transaction.
             Step::GiveBack(_) => {}
         }
     }
@@ -473,8 +476,8 @@ fn read_row(row: &Row<'_>) -> rusqlite::Result<Result<Entry, String>> {
     })
 }
 
-/// Moves the write-ahead log into the database when it has grown, on a worker of its own. After an
-/// error of the disk the [`Journal`] refuses every further write.
+/// Moves the write-ahead log into the database when it has grown, on a worker thread of its own.
+/// After an error of the disk the [`Journal`] refuses every further write.
 #[must_use]
 pub fn checkpointer(databases: &Databases) -> Checkpointer {
     Checkpointer::new(databases, &LAYOUT)

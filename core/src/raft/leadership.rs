@@ -1,9 +1,9 @@
 //! The leader, and how leadership is transferred.
 //!
-//! openraft cannot call a transfer back. While it lasts the leader sends no heartbeats and takes no
-//! writes, and to a dead target it costs an election. So leadership goes only to a voter that was
-//! heard lately and is level with the log, and nothing is added to the log while the leader waits
-//! for one to be level.
+//! openraft cannot cancel a transfer. During a transfer the leader sends no heartbeats and takes no
+//! writes, and a transfer to a dead target costs an election. So leadership goes only to a voter
+//! that responded recently and is *level*: it has the leader's whole log. The leader appends
+//! nothing while it waits for a voter to become level.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub enum TransferError {
     /// Raft does not run here.
     #[error("raft does not run")]
     Stopped,
-    /// It did not lead in time.
+    /// The target did not become leader in time.
     #[error("the target does not lead yet")]
     Late,
 }
@@ -80,7 +80,8 @@ impl Leadership {
         self.leader() == Some(self.me())
     }
 
-    /// How long no leader was heard from. For a leader, how long it has not reached a quorum.
+    /// The time since this node last heard from a leader. On a leader, the time since a quorum last
+    /// responded.
     #[must_use]
     pub fn silence(&self) -> Duration {
         if !self.is_here() {
@@ -166,8 +167,9 @@ impl Leadership {
         }
     }
 
-    /// Like [`Self::move_to`], and lets a voter that responds catch up for an election timeout.
-    /// Under load none is level with the log, so writes of clients wait until the call ends.
+    /// Like [`Self::move_to`], but first gives a responsive target one election timeout to catch
+    /// up. Under load no voter is level with the log, so writes of clients wait until the call
+    /// ends.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -184,7 +186,7 @@ impl Leadership {
         self.transfer_to(|_| true, limit).await
     }
 
-    /// Transfers leadership to a voter that `fits`, and answers which, once another node leads or
+    /// Transfers leadership to a voter that `fits`. Returns that voter once another node leads or
     /// `limit` is over.
     ///
     /// Writes of clients wait for the next leader meanwhile. Without such a voter nothing is done.
@@ -213,7 +215,7 @@ impl Leadership {
         Some(heir)
     }
 
-    /// Waits for a voter that fits to be level. None when there is none to wait for.
+    /// Waits until a voter that `fits` is level. Returns None when no such voter responds.
     async fn wait_for_heir(
         &self,
         raft: &NodeRaft,

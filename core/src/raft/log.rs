@@ -1,4 +1,4 @@
-//! openraft's log store: one ordered queue, one transaction and one fsync for all that waits in it.
+//! openraft's log store: one ordered queue, written with one transaction and one fsync per batch.
 //!
 //! openraft pipelines. It calls `append` about once for each write and goes on before the entries
 //! are durable. So `append` only puts the entries into memory, where readers find them at once, and
@@ -8,8 +8,8 @@
 //!
 //! * Vote, append, truncate and purge are one serial order. A vote and a truncation are durable
 //!   before their call returns.
-//! * The committed id and the positions of peers are written together with something else. They
-//!   never cause an fsync of their own.
+//! * The committed id and the positions of peers go with the next write. They never cause an fsync
+//!   of their own.
 //! * Reads hide rows that were purged or truncated but are still in the database.
 //! * Any error is final for this Raft instance. After a failed fsync it is unknown which pages are
 //!   on the disk, so the store refuses everything that follows.
@@ -141,8 +141,8 @@ impl Log {
         self.handle.shared.memory()
     }
 
-    /// From now on each change of the log is checked against `state`, and no vote is saved before
-    /// [`Self::allow_votes`].
+    /// Checks each later change of the log against `state`, and forbids saving a vote until
+    /// [`Self::allow_votes`] is called.
     ///
     /// A log without a replica has no such checks: openraft's test suite applies entries that are
     /// in no log.
@@ -186,13 +186,13 @@ impl Log {
         self.memory().purged
     }
 
-    /// The last entry that may be purged, if the log has more bytes than it should.
+    /// The last entry that may be purged, if the log exceeds its limit of bytes.
     #[must_use]
     pub fn excess(&self, room: FreeSpace) -> Option<u64> {
         self.memory().size.excess(room)
     }
 
-    /// The bytes of its entries, nearly.
+    /// The approximate bytes of the log's entries.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.memory().size.bytes()
@@ -222,7 +222,7 @@ impl Log {
         Duration::from_micros(self.handle.shared.sync_micros.load(Ordering::Relaxed))
     }
 
-    /// For how long the disk has finished no write although some wait. Zero if none does.
+    /// How long the disk has finished no write although writes are waiting. Zero if no write waits.
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         let since = self.memory().waits_since;
@@ -235,8 +235,8 @@ impl Log {
         self.handle.shared.leaders.get()
     }
 
-    /// How many bytes of entries wait for the disk, now and later. They pile up in memory while the
-    /// disk stalls.
+    /// A live counter of the bytes of entries that wait for the disk. These entries pile up in
+    /// memory while the disk stalls.
     #[must_use]
     pub fn unwritten(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.handle.shared.unwritten)
@@ -259,16 +259,16 @@ impl Log {
         self.memory().remember(node, position);
     }
 
-    /// Forgets what `node` acknowledged. It has deleted its log in order, and would begin with an
-    /// empty one.
+    /// Forgets what `node` acknowledged. That node has deleted its log on purpose and would start
+    /// again with an empty one.
     pub fn forget(&self, node: NodeId) {
         self.memory().forget(node);
     }
 
     /// Waits for all that is queued, and writes the committed id and the positions of peers.
     ///
-    /// After an orderly end nothing is forgotten by which a peer with an older disk could be found
-    /// out, and no purge is still running when the log is opened again.
+    /// An orderly shutdown thus loses no position that could reveal a peer's rollback, and no purge
+    /// is still running when the log is opened again.
     ///
     /// # Errors
     /// When the log cannot be written any more.
@@ -347,8 +347,8 @@ impl Log {
         .await
         .map_err(io::Error::other)?;
         self.memory().check_begins(from..to, entries.first())?;
-        // When the bound was met on disk, the tail does not follow what was read. A log that begins
-        // behind `from` has nothing there.
+        // If the read from disk stopped at `max_bytes`, the tail is not contiguous with it. A log
+        // that starts after `from` has no entries on disk in this range.
         if entries
             .last()
             .is_none_or(|last| last.log_id.index + 1 == to)
@@ -393,7 +393,8 @@ impl Pieces {
         let Some(entry) = self.read.next() else {
             return Ok(None);
         };
-        // The first may be missing because it was purged; between two pieces nothing may be.
+        // The first entry may be missing because it was purged. No entry may be missing between two
+        // pieces.
         let index = entry.log_id.index;
         if self.began && index != self.rest.start {
             let expected = self.rest.start;
@@ -415,8 +416,8 @@ impl RaftLogReader<Types> for Log {
         self.read(plain(&range), usize::MAX).await
     }
 
-    /// Reads what is to be applied in pieces. All that a follower missed may be committed at once,
-    /// and be more than there is memory for.
+    /// Reads the entries to apply in pieces. Everything that a follower missed may be committed at
+    /// once, and may not fit in memory.
     async fn entries_stream<B: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: B,
@@ -526,7 +527,7 @@ mod tests {
         let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
         log.remember(NodeId(2), position(1));
         log.save_vote(&Vote::new(1, NodeId(1))).await.unwrap();
-        // Within the same second, so that no other write takes it along.
+        // The position changes within the same second, so no other write carries it to the disk.
         log.remember(NodeId(2), position(7));
         log.save_vote(&Vote::new(2, NodeId(1))).await.unwrap();
         // A committed id counts only as far as there are entries.
@@ -538,15 +539,15 @@ mod tests {
         assert_eq!(on_disk.peer_positions, [(NodeId(2), position(7))]);
         assert_eq!(on_disk.committed, Some(log_id(1, 5)));
         assert_eq!(on_disk.vote, Some(Vote::new(2, NodeId(1))));
-        // The purge that is queued is done, though nothing else is to be written.
+        // The queued purge is carried out even though nothing else is to be written.
         log.purge(log_id(1, 3)).await.unwrap();
         log.flush().await.unwrap();
         let (_, on_disk) = Journal::open(&databases, OpenMode::MustExist).unwrap();
         assert_eq!(on_disk.purged, Some(log_id(1, 3)));
     }
 
-    /// A flipped bit behind the first pieces is met only after they were returned, so they were
-    /// read without the rest.
+    /// The read meets a flipped bit only after it has returned the first pieces. This shows that it
+    /// reads them without the rest.
     #[tokio::test]
     async fn entries_to_apply_are_read_in_pieces() {
         let directory = tempfile::tempdir().unwrap();
@@ -591,7 +592,7 @@ mod tests {
         let databases = Databases::new(directory.path(), None);
         let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
         let waiting = log.unwritten();
-        // On one thread nothing is written before something is waited for.
+        // On one thread the writer cannot run before the test awaits something.
         let entries: Vec<Entry> = (0..6).map(entry).collect();
         let bytes: usize = entries.iter().map(|entry| entry.payload.weight()).sum();
         log.append(entries, IOFlushed::noop()).await.unwrap();

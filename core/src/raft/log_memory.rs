@@ -24,7 +24,7 @@ const TAIL_BYTES: usize = 4 << 20;
 /// The committed id and the positions of peers are written no more often than this.
 const PIGGYBACK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Counts appends: an index can come twice, after a truncation, a sequence number cannot.
+/// Numbers the appends. An index can recur after a truncation, but a sequence number cannot.
 type Sequence = u64;
 
 pub(super) struct Memory {
@@ -42,8 +42,8 @@ pub(super) struct Memory {
     piggyback: Piggyback,
     pub(super) piggyback_due: Instant,
     pub(super) queue: Vec<Job>,
-    /// Since when something waits for the disk, or since the last write if that was later. None
-    /// while nothing waits.
+    /// When the oldest waiting job was queued, or when the last write ended if that was later. None
+    /// while no job waits.
     pub(super) waits_since: Option<Instant>,
     sequence: Sequence,
     durable: Sequence,
@@ -84,7 +84,7 @@ pub(super) enum Job {
         room: u64,
         done: oneshot::Sender<io::Result<()>>,
     },
-    /// Writes only what else would wait for another write.
+    /// Writes only the [`Piggyback`], which would otherwise wait for the next write.
     Piggyback {
         done: oneshot::Sender<io::Result<()>>,
     },
@@ -197,7 +197,7 @@ impl Memory {
         self.check_invariants();
     }
 
-    /// Checks how far the log has come against how far the state has.
+    /// Checks the positions of the log against those of the state.
     ///
     /// # Panics
     /// When an invariant is broken.
@@ -206,9 +206,9 @@ impl Memory {
             return;
         };
         let (installed, applied, durable_point) = state.get();
-        // The state that a start found, or a snapshot that was installed, stands for the entries
-        // that it covers: the stored committed id lags after a restart, and the log is purged up to
-        // a snapshot only after that was installed.
+        // The state found at the start, or an installed snapshot, counts for the entries that it
+        // covers. The stored committed id lags after a restart, and the log is purged up to a
+        // snapshot only after the install.
         Positions {
             purged: self.purged,
             durable_point,
@@ -252,7 +252,8 @@ impl Memory {
         }
     }
 
-    /// Finds what of `range` is in memory, and the part before it that must be read from disk.
+    /// Splits `range`. Returns the bounds of the part that must be read from disk, and the entries
+    /// after it that are in memory.
     pub(super) fn find(&self, range: Range<u64>, max_bytes: usize) -> (u64, u64, Vec<Entry>) {
         let from = range.start.max(self.purged.map_or(0, |id| id.index + 1));
         let end = range.end.min(self.last.map_or(0, |id| id.index + 1));
@@ -293,8 +294,8 @@ impl Memory {
         before.map(|(_, (_, entry))| entry.log_id)
     }
 
-    /// Checks that what was read of a range begins where the log does. All of the range was on the
-    /// disk when the read began, so a missing first entry is lost, and must not be passed over.
+    /// Checks that a read of `range` returned its first entry. The whole range was on the disk when
+    /// the read began, so a missing first entry is lost and must not be skipped.
     pub(super) fn check_begins(&self, range: Range<u64>, first: Option<&Entry>) -> io::Result<()> {
         // Meanwhile some may have been purged, and others truncated and written anew. A log need
         // not have the entry 0.
@@ -342,7 +343,7 @@ impl Memory {
             .map(|(_, entry)| entry.payload.weight())
             .sum::<usize>();
         self.size.truncate_from(from);
-        // Truncating behind the end removes nothing.
+        // Truncating beyond the end removes nothing.
         self.last = self.last.min(last);
         Job::Truncate { from, done }
     }
@@ -353,14 +354,14 @@ impl Memory {
         self.tail = kept;
         self.size.purge_to(to.index);
         self.purged = Some(to);
-        // After a snapshot was installed the log may end before what it covers, and goes on behind
-        // it.
+        // An installed snapshot may cover more than the log has. The log then continues after the
+        // snapshot.
         self.last = self.last.max(Some(to));
         Job::Purge { to }
     }
 
-    /// Takes what is written together with something else at `now`. This happens once a second at
-    /// most, because each part of it dirties a page of its own, and all of it may be stale.
+    /// Takes the piggyback for a write at `now`. It is written once a second at most, because each
+    /// of its parts dirties a page of its own, and all of them may safely be stale.
     fn take_piggyback(&mut self, now: Instant) -> Piggyback {
         if now < self.piggyback_due {
             return Piggyback::default();

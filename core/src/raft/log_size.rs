@@ -8,13 +8,13 @@
 use std::collections::VecDeque;
 
 /// A log of more bytes is cut. Thirty thousand entries of a kilobyte stay below this, and most
-/// objects of Kubernetes are smaller, so that for them only the count matters. A node reads a log
-/// of this size within a second when it starts.
+/// objects of Kubernetes are smaller, so Kubernetes meets only the limit on the count. A node reads
+/// a log of this size within a second when it starts.
 pub const MOST_BYTES: u64 = 64 << 20;
 /// The newest bytes that stay when the log is cut. A node that was restarted meanwhile gets
 /// entries, not the whole state.
 const KEPT_BYTES: u64 = MOST_BYTES / 2;
-/// The most bytes on a disk that is nearly full, where space for votes counts more.
+/// The most bytes on a disk that is nearly full, where room to store a vote matters more.
 const MOST_BYTES_WHEN_SCARCE: u64 = 8 << 20;
 /// The newest bytes that are kept on a disk that is nearly full.
 const KEPT_BYTES_WHEN_SCARCE: u64 = MOST_BYTES_WHEN_SCARCE / 2;
@@ -54,7 +54,7 @@ fn share(whole: u64, part: u64, of: u64) -> u64 {
     u64::try_from(share).unwrap_or(u64::MAX)
 }
 
-/// The bytes of a log by index, exact to a stretch of entries.
+/// The bytes of a log by index. Sizes are exact for each stretch of entries, not for each entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSize {
     stretches: VecDeque<Stretch>,
@@ -133,7 +133,7 @@ impl LogSize {
         }
     }
 
-    /// The last entry that may be purged, if the log has more bytes than it should.
+    /// The last entry that may be purged, if the log exceeds its limit of bytes.
     #[must_use]
     pub fn excess(&self, room: FreeSpace) -> Option<u64> {
         let (most, kept) = match room {
@@ -149,7 +149,7 @@ impl LogSize {
             behind += stretch.bytes;
             if behind >= kept {
                 let entries = stretch.last + 1 - stretch.first;
-                // Rounded up: rather an entry too many than one too few.
+                // Rounded up: keeping one entry too many is the safer error.
                 let stay = share(entries, wanted, stretch.bytes).saturating_add(1);
                 return stretch
                     .last
@@ -164,15 +164,14 @@ impl LogSize {
 /// The next step to shorten a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
-    /// A snapshot is to be named, because the last one does not cover all that should be purged.
+    /// Whether to take a snapshot, because the last one does not cover all that should be purged.
     pub snapshot: bool,
     /// Entries up to here are to be purged.
     pub purge: Option<u64>,
 }
 
-/// Decides the next step. Everything up to `excess` that is applied should be purged, and is purged
-/// as far as the last snapshot covers it. Each argument is an index: `snapshot`, `applied` and
-/// `purged` are the last entries of these.
+/// Decides the next step. Applied entries up to `excess` should be purged, but only entries that
+/// the last snapshot covers can be. Each argument is the index of the last entry of its kind.
 #[must_use]
 pub fn cut(
     excess: Option<u64>,

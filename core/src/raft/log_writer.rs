@@ -28,12 +28,12 @@ pub(super) async fn write_queue(
         Arc::new(Mutex::new(journal)),
         Arc::new(Mutex::new(checkpointer)),
     );
-    // Opening the log has moved what an earlier run left.
+    // Opening the log has checkpointed what an earlier run left.
     let mut unmoved = 0;
-    // Most of the write-ahead log is moved beside the writes. The pages that they added meanwhile
-    // are moved between two of them. SQLite starts the file over only if a write finds everything
-    // moved. Without that the file would grow for as long as the load lasts, and each fsync would
-    // have to write its new length too.
+    // A checkpoint moves most of the write-ahead log concurrently with the writes. A second
+    // checkpoint, between two writes, moves the pages added meanwhile. SQLite starts the file over
+    // only if a write finds everything moved. Without that the file would grow for as long as the
+    // load lasts, and each fsync would have to write its new length too.
     let nearly_moved = Arc::new(AtomicBool::new(false));
     while let Some((jobs, piggyback)) = next_write(&shared).await {
         for job in &jobs {
@@ -73,7 +73,8 @@ pub(super) async fn write_queue(
             unmoved = 0;
             let (cleaner, checkpointer) = (cleaner.clone(), Arc::clone(&checkpointer));
             let nearly_moved = Arc::clone(&nearly_moved);
-            // In order on its own worker, beside the next writes.
+            // Checkpoints run in order on their own worker thread, concurrently with the next
+            // writes.
             drop(runtime::spawn(async move {
                 move_pages(&cleaner, &checkpointer).await;
                 nearly_moved.store(true, Ordering::Relaxed);
@@ -113,7 +114,7 @@ async fn next_write(shared: &LogShared) -> Option<(Vec<Job>, Piggyback)> {
     }
 }
 
-/// Notes what is durable and wakes the tasks that wait for it. Answers false when the log is broken
+/// Notes what is durable and wakes the tasks that wait for it. Returns false when the log is broken
 /// from now on.
 fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>) -> bool {
     let broken = written.err().map(|error| error.to_string());
@@ -123,7 +124,7 @@ fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>
         if let Some(reason) = &broken {
             tracing::error!(%reason, "the log cannot be written; this Raft instance ends");
             memory.broken = Some(reason.clone());
-            // The jobs that were queued meanwhile fail too: nothing else would answer them, and
+            // The jobs that were queued meanwhile fail too: nothing else would complete them, and
             // Raft waits for its vote.
             jobs.append(&mut memory.queue);
         } else {
@@ -150,8 +151,8 @@ fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>
                 shared.leaders.increment();
             }
             if vote.leader_id.voted_for == shared.me {
-                // The entries that the log held at the election stand before the vote in the queue,
-                // so it has been observed by now.
+                // The entries that the log held at the election precede the vote in the queue, so
+                // the simulator has seen them by now.
                 runtime::observe(|| Event::Led { term });
             }
         }

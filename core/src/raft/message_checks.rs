@@ -1,7 +1,7 @@
 //! Checks of what peers send, before openraft sees it.
 //!
-//! openraft takes it for granted that a message makes sense, and panics or writes nonsense if it
-//! does not. A peer is authenticated, but may be broken or hostile.
+//! openraft assumes that a message makes sense, and panics or writes nonsense if it does not. A
+//! peer is authenticated, but may be broken or hostile.
 
 use std::io;
 
@@ -29,7 +29,7 @@ pub(super) fn append_in(
         entries: entries.collect::<Result<_, _>>()?,
         leader_commit: message.committed.as_ref().map(convert::log_id_in),
     };
-    // It is written to the disk, as the position of the leader.
+    // This id is written to the disk as the position of the leader.
     convert::numbered(message.durable.as_ref())?;
     let term = append.vote.leader_id.term;
     check_led(term, append.leader_commit)?;
@@ -41,10 +41,10 @@ fn invalid(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Checks that the leader of a term can have what it sends: nothing is of a later term.
+/// Checks that `id` is not of a later term than the leader that sends it.
 ///
 /// # Errors
-/// When it cannot.
+/// When it is of a later term.
 pub(super) fn check_led(term: u64, id: Option<LogId>) -> io::Result<()> {
     match id {
         Some(id) if term_of(&id) > term => Err(invalid(format!(
@@ -55,7 +55,7 @@ pub(super) fn check_led(term: u64, id: Option<LogId>) -> io::Result<()> {
     }
 }
 
-/// Checks that a snapshot goes beyond what is committed here, or is covered by that.
+/// Checks that a snapshot either extends what is committed here or is covered by it.
 ///
 /// # Errors
 /// When it names another entry in the place of one that is committed here.
@@ -72,8 +72,8 @@ pub(super) fn check_beyond(committed: Option<LogId>, snapshot: Option<LogId>) ->
     }
 }
 
-/// Checks that entries which the leader of a term sends follow one another behind `previous`. A log
-/// with a hole, or with an index beyond SQLite's numbers, could not be read again.
+/// Checks that the entries from the leader of `term` follow `previous` without a gap. A log with a
+/// hole, or with an index beyond SQLite's integers, could not be read again.
 ///
 /// # Errors
 /// Says what is wrong with the first entry that does not follow.
@@ -132,8 +132,8 @@ mod tests {
     use crate::proto::store;
     use crate::raft::types;
 
-    /// Whether entries of these terms and indexes are taken behind `previous` from the leader of
-    /// term 5.
+    /// Whether a node accepts entries of these terms and indexes after `previous` from the leader
+    /// of term 5.
     fn are_taken(previous: Option<(u64, u64)>, entries: &[(u64, u64)]) -> bool {
         let id = |(term, index)| store::LogId { term, index };
         let message = peer::AppendRequest {
@@ -264,7 +264,7 @@ mod tests {
         (number(), number()).prop_map(|(term, index)| store::LogId { term, index })
     }
 
-    /// A message that is nearly one of a leader: entries mostly follow one another.
+    /// An append that is almost valid: its entries mostly follow one another.
     fn append() -> impl Strategy<Value = peer::AppendRequest> {
         let vote = (number(), 0..3_u64, any::<bool>());
         let vote = vote.prop_map(|(term, node, committed)| store::Vote {

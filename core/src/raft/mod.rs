@@ -1,12 +1,12 @@
 //! Raft over SQLite, by openraft.
 //!
-//! openraft decides. This room stores, sends and applies for it. Durability asks for this order:
+//! openraft decides. This room stores, sends and applies for it. Durability demands this order:
 //!
 //! 1. A vote and an entry are on this node's disk before this node acknowledges them ([`log`]).
 //! 2. An entry is applied after a majority has it *and* this node's own log has it on disk
 //!    ([`state_machine`]).
-//! 3. A client is answered when its command is applied. A reader of the state has that committed
-//!    first ([`deferred_commit`]).
+//! 3. A client gets its response when its command is applied. The command is committed to SQLite
+//!    before another connection reads the state ([`deferred_commit`]).
 //! 4. The log is purged up to a durable point of the state, never up to what is merely applied
 //!    (`invariants.rs`).
 //!

@@ -43,7 +43,7 @@ pub(super) fn of_entry(
                 uses: token.uses_left,
             })
         }
-        // A node that was admitted before gets the same answer again, and costs no token.
+        // A node that was admitted before gets the same response again, and uses up no token.
         (Some(Body::MemberAdmit(admit)), Response::System(SystemResponse::Admitted(member)))
             if member.admitted_index == id.index =>
         {

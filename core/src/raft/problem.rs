@@ -24,9 +24,9 @@ pub struct Problem {
     damage: Mutex<Option<String>>,
     /// When a failed read was last logged.
     failed_read: Mutex<Option<Instant>>,
-    /// The leader sent an entry that this version does not know.
+    /// Set when the leader has sent an entry that this version does not know.
     unknown: Mutex<Option<StateError>>,
-    /// The disk is nearly full: nothing is taken that would be written.
+    /// Set while the disk is nearly full and the node refuses writes.
     full: Arc<AtomicBool>,
 }
 
@@ -44,7 +44,7 @@ impl Problem {
         *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// Clears the reason why the node does not write, if it is `told`.
+    /// Clears the reason why the node does not write, if that reason equals `told`.
     pub fn clear(&self, told: &str) {
         let mut reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner);
         if reason.as_deref() == Some(told) {
@@ -61,8 +61,8 @@ impl Problem {
             .clone()
     }
 
-    /// Notes that a read of the state has failed `now`. Clients repeat it at once, so it is logged
-    /// once a minute at most.
+    /// Notes that a read of the state has failed `now`. Clients retry at once, so the failure is
+    /// logged once a minute at most.
     pub fn note_failed_read(&self, error: &StateError, now: Instant) {
         if error.is_damage() {
             return self.note_damage(error);
@@ -77,7 +77,8 @@ impl Problem {
         }
     }
 
-    /// Notes damage that a read has met. The node goes on with the rest, and reports the damage.
+    /// Notes damage that a read has met. The node keeps serving the undamaged data, and reports the
+    /// damage.
     fn note_damage(&self, error: &StateError) {
         let mut damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
         if damage.is_none() {
@@ -86,13 +87,14 @@ impl Problem {
         }
     }
 
-    /// Notes that the log goes on with an entry that this version does not know, so that the node
-    /// has to end. The entry is refused, so a node that cannot apply a committed entry never leads.
+    /// Notes that the leader has sent an entry that this version does not know, so the node has to
+    /// stop. The entry is refused, so a node that cannot apply a committed entry never leads.
     pub(super) fn note_unknown(&self, error: StateError) {
         *self.unknown.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
     }
 
-    /// Why this version cannot be part of the cluster, if so. It is answered once.
+    /// Takes the reason why this version cannot be part of the cluster, if there is one. A second
+    /// call returns None.
     #[must_use]
     pub fn take_unknown(&self) -> Option<StartError> {
         let unknown = self
@@ -114,7 +116,7 @@ impl Problem {
         self.full.store(full, Ordering::SeqCst);
     }
 
-    /// The flag behind [`Problem::is_full`], for whoever checks it at each write.
+    /// The flag behind [`Problem::is_full`], for callers that check it at each write.
     pub(super) fn full_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.full)
     }

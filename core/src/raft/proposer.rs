@@ -1,13 +1,14 @@
 //! Writes: from any node into the log, in batches, with an outcome that never lies.
 //!
-//! Commands wait in one lane and leave it in batches, a few batches at a time. They go to openraft
-//! when this node leads, and to the leader in one message when it does not. Under load the batches
-//! grow, and share what a message, a channel or a task costs.
+//! Commands wait in one queue, the lane, and leave it in batches, a few batches at a time. They go
+//! to openraft when this node leads, and to the leader in one message when it does not. Under load
+//! the batches grow, which spreads the cost of a message, a channel and a task.
 //!
-//! A command is sent on only when it *certainly* was not taken: openraft said so by the one variant
-//! that means it, or the message never left this node. In every other case the outcome is unknown.
-//! No node sends the command again, and the client gets "outcome unknown". Two helper functions of
-//! openraft would answer "try the leader" for an entry that may still commit, so they are not used.
+//! A command is retried only when it *certainly* was not appended: openraft returned
+//! `ForwardToLeader`, or the message never left this node. In every other case the outcome is
+//! unknown. No node sends the command again, and the client gets "outcome unknown". Two helper
+//! functions of openraft would report "try the leader" for an entry that may still commit, so they
+//! are not used.
 
 use std::mem::take;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,42 +40,43 @@ const NOWHERE: store::LogId = store::LogId { term: 0, index: 0 };
 const MAX_COMMANDS: usize = 5_000;
 /// The most bytes of commands in flight on a node.
 const MAX_BYTES: usize = 32 << 20;
-/// Revocations of leases that are taken beyond these bounds, of this node's clients and of the
-/// leader itself. They free memory, and so go first under overload, as in etcd.
+/// The most lease revocations that are accepted beyond those bounds, whether from this node's
+/// clients or from the leader's expiry. Revocations free memory, so they go first under overload,
+/// as in etcd.
 const MAX_REVOCATIONS: usize = 500;
 /// The most bytes in a batch, well below what a peer decodes.
 const BATCH_BYTES: usize = 1 << 20;
 /// The most commands in a batch.
 const BATCH_COMMANDS: usize = 512;
-/// The most bytes of answers to a peer's batch, which are one message. Further answers are left
-/// out, and the peer hears that their outcome is unknown.
+/// The most bytes of responses to a peer's batch, which travel in one message. Further responses
+/// are left out, and the peer hears that their outcome is unknown.
 const BATCH_RESPONSE_BYTES: usize = 64 << 20;
-/// The most batches on their way at a time. More would keep them small, and fewer would wait for
-/// each other's fsyncs.
+/// The most batches in flight. With more, each batch would stay small. With fewer, batches would
+/// wait for each other's fsyncs.
 const BATCHES: usize = 4;
 
-/// Why a command was not answered by the state machine.
+/// Why a command got no response from the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not taken: too much is in flight.
+    /// Rejected: too many commands or bytes are in flight.
     #[error("too many requests")]
     Overloaded,
-    /// Not taken: there was no leader for as long as the request might wait.
+    /// Rejected: no leader was found before the deadline.
     #[error("no leader")]
     NoLeader,
-    /// Not taken: this node does not lead; perhaps that one does.
+    /// Rejected: this node is not the leader. Holds a leader hint.
     #[error("not the leader")]
     NotLeader(Option<NodeId>),
-    /// Not taken: the disk is nearly full.
+    /// Rejected: the disk is nearly full.
     #[error("no space")]
     NoSpace,
-    /// Not taken: some member runs a version that would stop at the command.
+    /// Rejected: some member runs a version that would stop at the command.
     #[error("not every member understands this command yet: upgrade all nodes first")]
     NotCapable,
-    /// Not taken: this node cannot write at the moment, for this reason.
+    /// Rejected: this node cannot write at the moment. Holds the reason.
     #[error("{0}")]
     Refused(String),
-    /// It may or may not take effect.
+    /// The command may or may not take effect.
     #[error("the outcome is unknown")]
     Unknown,
 }
@@ -100,7 +102,7 @@ struct ProposerShared {
     bounds: Bounds,
     lane: Mutex<Lane>,
     timeout: Duration,
-    /// The time between two attempts to reach a leader.
+    /// The backoff between two attempts to reach a leader.
     rest: Duration,
     failed: Counter,
 }
@@ -119,12 +121,12 @@ struct Waiting {
     _reservation: Reservation,
 }
 
-/// While a pause is on, a leader adds no commands to its log. They wait for the next leader, as if
-/// there were none now.
+/// While a pause is on, a leader adds no commands to its log. The commands wait as if there were no
+/// leader.
 #[derive(Clone, Default)]
 pub struct Pause(Arc<AtomicUsize>);
 
-/// Keeps a [`Pause`] on for as long as it lives. Several may.
+/// Keeps a [`Pause`] on until it is dropped. Several of these guards may exist at once.
 pub struct Paused(Pause);
 
 impl Pause {
@@ -188,7 +190,7 @@ impl Bounds {
         Ok(Reservation(vec![command, bytes]))
     }
 
-    /// Reserves room for a revocation when there is none for other commands.
+    /// Reserves room for a revocation when the common bounds are exhausted.
     fn reserve_for_revocation(&self) -> Result<Reservation, ProposeError> {
         let permit = take_permits(&self.revocations, 1)?;
         Ok(Reservation(vec![permit]))
@@ -197,7 +199,7 @@ impl Bounds {
 
 impl Proposer {
     /// Makes the proposer of a running Raft. After `timeout` the outcome of a command is unknown.
-    /// Between two attempts to reach a leader it waits for `rest`.
+    /// Between two attempts to reach a leader it waits for `backoff`.
     #[must_use]
     pub fn new(
         raft: NodeRaft,
@@ -229,14 +231,14 @@ impl Proposer {
         MAX_COMMANDS - self.shared.bounds.commands.available_permits()
     }
 
-    /// Commands of this node's clients that had no answer of the state machine.
+    /// The number of commands from this node's clients that got no response from the state machine.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.shared.failed.get()
     }
 
-    /// Brings a command into the log, through the leader wherever it is, and returns what applying
-    /// it answered.
+    /// Appends a command to the log, through the leader wherever it is, and returns the state
+    /// machine's response.
     ///
     /// # Errors
     /// See [`ProposeError`]: only [`ProposeError::Unknown`] leaves open whether it takes effect.
@@ -252,8 +254,8 @@ impl Proposer {
         let is_admitted = self.shared.disk.admits(command).await;
         let is_revocation = matches!(command.body, Some(Body::LeaseRevoke(_)));
         let command = Bytes::from(command.encode_to_vec());
-        // A command that the replicas could not decode must never come into the log: it would end
-        // all of them.
+        // A command that the replicas could not decode must never enter the log: it would stop
+        // every replica.
         check(NOWHERE, &command).map_err(|error| ProposeError::Refused(error.to_string()))?;
         if !is_admitted {
             return Err(ProposeError::NoSpace);
@@ -279,8 +281,8 @@ impl Proposer {
             waiting.insert(place, command);
         }
         ProposerShared::start_batch(&self.shared);
-        // The batch may report only after the deadline that it never sent the command, so this
-        // waits a moment longer.
+        // The batch may report only after the deadline that it never sent the command. Waiting a
+        // moment longer turns "unknown" into "no leader" in that case.
         let limit = self.shared.timeout + self.shared.rest * 2;
         match runtime::timeout(limit, answered).await {
             Ok(Ok(outcome)) => outcome,
@@ -290,7 +292,7 @@ impl Proposer {
     }
 
     /// Proposes commands that a peer sent here, if this node leads. That peer may run a newer
-    /// version. If one of its commands is not known here, none of the batch is taken.
+    /// version. If one of its commands is not known here, the whole batch is rejected.
     pub async fn propose_here(&self, commands: Vec<Bytes>) -> Vec<Result<Response, ProposeError>> {
         let refused = self.shared.disk.refused(&commands).await;
         if refused.is_empty() {
@@ -346,7 +348,7 @@ impl ProposerShared {
         self.lane.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a batch off, if one more may be on its way.
+    /// Starts a batch, unless [`BATCHES`] are in flight already.
     fn start_batch(shared: &Arc<Self>) {
         {
             let mut lane = shared.lane();
@@ -358,7 +360,7 @@ impl ProposerShared {
         drop(runtime::spawn(Arc::clone(shared).run_batches()));
     }
 
-    /// Batch after batch until nothing waits.
+    /// Sends batch after batch until no command waits.
     async fn run_batches(self: Arc<Self>) {
         loop {
             let batch = {
@@ -374,7 +376,7 @@ impl ProposerShared {
         }
     }
 
-    /// Carries a batch to the leader. Commands that certainly were not taken are tried again until
+    /// Carries a batch to the leader. Commands that certainly were not appended are retried until
     /// their deadline.
     async fn carry(&self, mut batch: Vec<Waiting>) {
         loop {
@@ -392,7 +394,7 @@ impl ProposerShared {
             let commands: Vec<Bytes> = live.iter().map(|waiting| waiting.command.clone()).collect();
             batch = Vec::new();
             let mut live = live.into_iter();
-            // Each caller is answered at once, because all answers of a batch together may be
+            // Each caller gets its response at once, because the responses of a whole batch may be
             // large.
             let answer = |outcome| {
                 let waiting = live.next().expect("no command has two outcomes");
@@ -460,7 +462,7 @@ impl ProposerShared {
         (0..left).for_each(|_| answer(Err(ProposeError::Unknown)));
     }
 
-    /// Writes through the leader: one message there, one answer back.
+    /// Writes through the leader: one message there, one response back.
     async fn write_there(
         &self,
         leader: NodeId,

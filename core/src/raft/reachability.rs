@@ -1,4 +1,4 @@
-//! Whether a peer answers, logged once when it stops and once when it answers again.
+//! Whether a peer responds, logged once when it stops and once when it responds again.
 //!
 //! A leader calls each follower twenty times a second. A line for each call to a dead one would
 //! fill a disk.
@@ -11,18 +11,18 @@ use crate::runtime::Instant;
 #[derive(Default)]
 pub(super) struct Reachability {
     failing_since: Option<Instant>,
-    /// Whether it was logged that the peer does not answer.
+    /// Whether the peer's silence has been logged.
     logged: bool,
-    /// How many calls failed at all.
+    /// The total number of failed calls.
     pub(super) failures: u64,
 }
 
 /// A change that is worth a line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The peer has not answered for as long as the timeout lasts.
+    /// The peer has timed out.
     Lost,
-    /// The peer answers again.
+    /// The peer responds again.
     Back,
 }
 

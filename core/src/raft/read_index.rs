@@ -1,12 +1,12 @@
-//! Linearizable reads: the index up to which this node must have applied before it answers.
+//! Linearizable reads: the index up to which this node must have applied before it responds.
 //!
 //! The leader confirms with a quorum that it still leads, and names its commit index. This is
 //! ReadIndex, from section 6.4 of Ongaro's thesis. A read on any node asks for that index and waits
 //! until its own state has it. Leader leases are not used: in this openraft a restarted follower
 //! forgets the lease it gave, and the clock of a suspended machine stalls.
 //!
-//! Confirming costs a round of messages, so reads share it. Those that arrive while a round is on
-//! its way wait for the *next* one, which begins after they came, and all of them take its answer.
+//! Confirming costs a round of messages, so reads share it. Reads that arrive while a round is in
+//! flight wait for the *next* round, which begins after their arrival, and share its index.
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +30,7 @@ pub enum ReadError {
     /// There is no leader at the moment.
     #[error("no leader")]
     NoLeader,
-    /// This node does not lead; perhaps that one does.
+    /// This node is not the leader. Holds a leader hint.
     #[error("not the leader")]
     NotLeader(Option<NodeId>),
     /// The leader could not reach a quorum.
@@ -60,14 +60,14 @@ struct ReadIndexShared {
     applied: watch::Receiver<u64>,
     /// How long a read may wait in all.
     timeout: Duration,
-    /// The time between two attempts while there is no leader.
+    /// The backoff between two attempts while there is no leader.
     pause: Duration,
     rounds: Mutex<Rounds>,
 }
 
 type Reader = oneshot::Sender<Result<u64, ReadError>>;
 
-/// The readers that wait for the next round, and whether one is on its way.
+/// The readers that wait for the next round, and whether a round is in flight.
 #[derive(Default)]
 struct Rounds {
     waiting: Vec<Reader>,
@@ -75,7 +75,7 @@ struct Rounds {
 }
 
 impl ReadIndex {
-    /// Serves a running Raft. `applied` is the index up to which this node's state has come.
+    /// Serves a running Raft. `applied` is the index up to which this node's state is applied.
     #[must_use]
     pub fn new(
         raft: NodeRaft,
@@ -165,7 +165,7 @@ impl ReadIndexShared {
         }
     }
 
-    /// Asks the leader until there is an answer, the time is over, or no read waits any more.
+    /// Asks the leader until there is a response, the time is over, or no read waits any more.
     async fn find_index(&self, readers: &[Reader]) -> Result<u64, ReadError> {
         let deadline = runtime::now() + self.timeout;
         loop {

@@ -32,8 +32,8 @@ impl Reconfigure {
     /// step is refused when the membership is not `expected` any more.
     ///
     /// # Errors
-    /// With openraft's words. The outcome of a step that failed half way is found in the
-    /// membership.
+    /// Returns openraft's message. After a step that failed half way, the current membership shows
+    /// how far it got.
     pub async fn change(
         &self,
         voters: BTreeSet<NodeId>,
@@ -68,7 +68,7 @@ impl Reconfigure {
     /// becomes the only one, and `command` records the new roles.
     ///
     /// # Errors
-    /// With openraft's words.
+    /// Returns openraft's message.
     pub async fn finish_joint(
         &self,
         command: &store::Command,

@@ -1,8 +1,8 @@
 //! A node's part in Raft: the stores, the instance over them, and the ways to write and to read.
 //!
-//! An IO error ends an openraft instance for good, so a [`Replica`] *has* an instance. When one
-//! ends, the replica keeps the reason for `status`, serves reads from what is there, and opens
-//! everything anew once the disk can be written again.
+//! An IO error ends an openraft instance for good, so a [`Replica`] *has* an instance. When the
+//! instance ends, the replica keeps the reason for `status`, serves reads from the stored state,
+//! and opens everything anew once the disk can be written again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,7 +44,7 @@ pub struct Replica {
     databases: Databases,
     peers: Arc<Peers>,
     timing: Timing,
-    /// The times of the next instance.
+    /// The timing for the next instance.
     fitted_timing: FittedTiming,
     instance: Arc<CurrentInstance>,
     rollback_check: RollbackCheck,
@@ -57,10 +57,10 @@ pub struct Replica {
     readers: Mutex<Option<Arc<Readers>>>,
     /// Counts the beginnings and ends of instances.
     turns: AtomicU64,
-    /// The index up to which any instance has applied. A client may have been answered from that,
-    /// though it was never committed to the database.
+    /// The highest index that any instance of this replica has applied. A client may have read that
+    /// state, even if it was never committed to SQLite.
     reached: AtomicU64,
-    /// An instance has ended, and the end of what it applied is not committed to the database.
+    /// Set when an instance has ended and its last applied entries are not committed to SQLite.
     uncommitted: AtomicBool,
     /// Why the node takes no writes.
     problem: Problem,
@@ -148,15 +148,15 @@ impl Replica {
         self.timing
     }
 
-    /// How long a node is without a leader before it asks whether its own disk is the reason: many
-    /// elections.
+    /// How long a node waits without a leader before it suspects its own disk: 20 election
+    /// timeouts.
     #[must_use]
     pub fn timeout_without_leader(&self) -> Duration {
         self.timing.election().1 * 20
     }
 
-    /// Gives the next instance of Raft times that fit the disk, and answers whether they are
-    /// longer.
+    /// Fits the timing of the next Raft instance to the disk, and returns whether the timeouts
+    /// grew.
     ///
     /// Votes are synced to the disk. On disks that have become slow each election would time out,
     /// and the cluster would never get a leader.
@@ -192,18 +192,18 @@ impl Replica {
     /// Opens readers of the state that see everything this node has applied.
     ///
     /// # Errors
-    /// When that cannot be committed to the database.
+    /// When the applied entries cannot be committed to the database.
     pub async fn readers(&self) -> Result<Option<Arc<Readers>>, StateError> {
         self.commit_applied().await?;
         Ok(self.committed())
     }
 
-    /// Opens readers of the state for an answer to a client. They see what any instance of this
-    /// process has applied, and what an earlier run knew to be committed. None when that does not
-    /// come about.
+    /// Opens readers of the state for a response to a client. They see what any instance of this
+    /// process has applied, and what an earlier run knew to be committed. Returns None if the state
+    /// does not get that far.
     ///
-    /// The end of what an instance applied may be lost with it, and a read that has passed its read
-    /// index must not be answered from the rest: that would be a stale read.
+    /// The last entries that an instance applied may be lost when it ends. A read that has passed
+    /// its read index must not be served without them: that would be a stale read.
     ///
     /// # Errors
     /// When what is applied cannot be committed to the database.
@@ -223,10 +223,11 @@ impl Replica {
         }
     }
 
-    /// The open transaction of the state, if there is one from which clients may be answered.
+    /// The open transaction of the state, if there is one that may serve reads of clients.
     #[must_use]
     pub fn serving_transaction(&self) -> Option<DeferredCommit> {
-        // A read that meets damage ends the transaction, and Raft with it. Once is enough.
+        // A read that meets damage ends the transaction, and Raft with it. After known damage,
+        // reads stay out of the transaction.
         if self.problem.damage().is_some() {
             return None;
         }
@@ -237,8 +238,8 @@ impl Replica {
         self.instance.with(serving).flatten()
     }
 
-    /// Readers of the state as the database has it. They see all that the cluster knows of itself,
-    /// and of the keyspace perhaps not the end of what is applied.
+    /// Readers of the state as committed to SQLite. They see every applied change of the cluster
+    /// tables, but may miss the last applied changes of the keyspace.
     #[must_use]
     pub fn committed(&self) -> Option<Arc<Readers>> {
         self.readers
@@ -274,8 +275,8 @@ impl Replica {
         self.instance.with(watched).unwrap_or_default()
     }
 
-    /// Waits until readers can be shown everything that the feed has. The feed has a change a
-    /// moment earlier.
+    /// Waits until readers can see every change in the feed. The feed gets a change a moment before
+    /// they do.
     pub async fn wait_until_readable(&self) {
         if let Some(deferred) = self.instance.with(|instance| instance.deferred.clone()) {
             deferred.run(|_| ()).await;
@@ -398,7 +399,7 @@ impl Replica {
         }
     }
 
-    /// Brings a command into the log and waits for its answer.
+    /// Brings a command into the log and waits for its response.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -420,9 +421,9 @@ impl Replica {
         }
     }
 
-    /// Whether every member understands a command, as far as this node knows. One that does not
-    /// would stop when it finds the command in its log. Workers never get the log, so what they say
-    /// of themselves does not count.
+    /// Whether every member understands a command, as far as this node knows. A member that does
+    /// not would stop when it finds the command in its log. Spare-only members never get the log,
+    /// so their feature level does not count.
     fn is_understood(&self, command: &store::Command) -> bool {
         command.feature_level <= 1 || {
             let view = self.peers.tls().view().get();
@@ -431,8 +432,8 @@ impl Replica {
         }
     }
 
-    /// Opens the stores and starts Raft over them. Reads end until they are open, and everything
-    /// that an earlier run left open is closed first.
+    /// Opens the stores and starts Raft over them. Reads fail until the stores are open, and
+    /// everything that an earlier run left open is closed first.
     ///
     /// # Errors
     /// When a store cannot be used or Raft refuses it; see [`StartError`].
@@ -462,7 +463,8 @@ impl Replica {
         caught_up.map_err(StartError::not_applied)?;
         let timing = self.fitted_timing.get();
         let mut config = timing.raft_config();
-        // Followers may have faster disks, and wait for a leader no longer than before.
+        // Followers with faster disks keep their short election timeouts, so the heartbeat must not
+        // slow down.
         config.heartbeat_interval = self.timing.raft_config().heartbeat_interval;
         // This node does not stand for election before the rollback check.
         config.enable_elect = false;
@@ -509,8 +511,8 @@ impl Replica {
         });
         self.uncommitted.store(false, Ordering::SeqCst);
         self.turns.fetch_add(1, Ordering::SeqCst);
-        // Not before `recovered` can be asked for. Until the state has come so far, it may be older
-        // than what was read before.
+        // The readers are published only after the instance, which holds `recovered`. Until the
+        // state reaches that index, it may be older than what clients have read before.
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = Some(readers);
         self.problem.set(None);
         if stores == Stores::New {
@@ -541,7 +543,7 @@ impl Replica {
         }
     }
 
-    /// Ends the instance's turn.
+    /// Takes the instance out, and counts its end in `turns`.
     fn take_instance(&self) -> Option<Instance> {
         let mut instance = self.instance.lock();
         if instance.is_some() {
@@ -553,9 +555,9 @@ impl Replica {
         instance.take()
     }
 
-    /// Closes the readers, and waits for whatever else is open: a request, a snapshot that is sent
-    /// or received. It waits for the time of one request. If something is open even then, the
-    /// stores cannot be opened again yet, and the next start fails.
+    /// Closes the readers, and waits up to one request timeout for other users of the stores: a
+    /// request, or a snapshot that is being sent or received. If a store is still open then, the
+    /// next start fails.
     async fn release(&self) {
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let deadline = runtime::now() + self.timing.request_timeout();
@@ -578,7 +580,7 @@ impl Replica {
         last.unwrap_or_default()
     }
 
-    /// For how long the log's disk has finished no write although some wait.
+    /// How long the log's disk has finished no write although writes are waiting.
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         let stalled = self.instance.with(|instance| instance.log.stalled_for());
@@ -605,7 +607,7 @@ impl Replica {
     /// Begins to receive a snapshot. There is room for one at a time.
     ///
     /// # Errors
-    /// When Raft does not run, or another snapshot is on its way.
+    /// When Raft does not run, or another snapshot is being received.
     pub(super) fn receive_snapshot(&self) -> io::Result<Incoming> {
         let deferred = self.instance.with(|instance| instance.deferred.clone());
         let deferred = deferred.ok_or_else(|| io::Error::other("raft does not run"))?;
@@ -615,11 +617,11 @@ impl Replica {
     }
 
     /// Waits until this run has applied again what an earlier one knew to be committed. A restarted
-    /// state may be older than what it already answered from.
+    /// state may be older than the state that has already served reads.
     ///
     /// # Errors
-    /// When that does not come about in the time of a request, for instance because the cluster has
-    /// no quorum.
+    /// When the entries are not applied within the request timeout, for instance because the
+    /// cluster has no quorum.
     pub async fn wait_recovered(&self) -> io::Result<()> {
         let timeout = self.timing.request_timeout();
         self.instance.wait_recovered(timeout).await
@@ -653,7 +655,7 @@ impl Replica {
             .map_err(io::Error::other)
     }
 
-    /// Reports how this node is.
+    /// Reports this node's status.
     ///
     /// # Errors
     /// When the state cannot be read.

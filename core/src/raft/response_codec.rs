@@ -1,4 +1,4 @@
-//! The state machine's answers on the wire between nodes.
+//! The state machine's responses on the wire between nodes.
 
 use std::io;
 
@@ -31,7 +31,7 @@ pub fn answer_out(response: Response) -> Answer {
 /// From the wire.
 ///
 /// # Errors
-/// When a newer node gave an answer that this version does not know.
+/// When a newer node gave a response that this version does not know.
 pub fn answer_in(answer: Answer) -> io::Result<Response> {
     let unknown = || {
         io::Error::new(
@@ -55,7 +55,7 @@ pub fn answer_in(answer: Answer) -> io::Result<Response> {
     })
 }
 
-/// Each reason and its number, which never changes.
+/// Each reason for a rejection and its number on the wire, which never changes.
 const REASONS: [(u32, Rejection); 39] = [
     (1, Rejection::KeyNotProvided),
     (2, Rejection::KeyNotFound),

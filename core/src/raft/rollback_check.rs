@@ -3,26 +3,27 @@
 //! A virtual machine that was rolled back, or an old image that was restored, forgets votes and log
 //! entries that others count on. Raft cannot see that, and two leaders in one term or a lost write
 //! follow. So each node remembers what each peer acknowledged to it ([`PeerPosition`]), and what
-//! its leader said to have on disk. A node that starts asks its peers for that. It refuses to take
-//! part if its own log or vote is behind what one of them remembers.
+//! its leader reported as durable. A node that starts asks its peers for these positions. It
+//! refuses to take part if its own log or vote is behind what one of them remembers.
 //!
-//! Until a majority of the voters has answered, counting itself, the node does not vote. It then
+//! Until a majority of the voters has responded, counting itself, the node does not vote. It then
 //! waits a while for the rest. Otherwise an old image behind a partition could help to elect a
 //! leader that lacks acknowledged entries. The one voter that remembers may still be among those
-//! that did not answer. Then two of the majority that acknowledged an entry are lost, one of them
-//! by the rollback.
+//! that did not respond. In that case two members of the majority that acknowledged an entry have
+//! failed, one of them by the rollback.
 //!
-//! The node also waits for the leader that others hear, or have heard a moment ago. Over a slow
-//! link its answer takes long, and after a loss of power it comes back. It knows best what it
-//! counted on.
+//! The node also waits for a leader that other voters hear or heard recently. That leader may be
+//! behind a slow link, or may return after a power loss. It knows best which entries this node
+//! acknowledged.
 //!
 //! A peer that lost power may remember a slightly stale position. So the node gives up its
 //! vote in every term that another voter knows, and demands more of candidates for a while
 //! (`election_restriction.rs`).
 //!
 //! Only members that receive the log are believed. A spare has no log and remembers no positions,
-//! so its claim is false, unless the member view was rolled back together with the disk. The check
-//! waits a while for a newer view then, which other voters show to a node that waits.
+//! so a spare's claim is false, unless the member view was rolled back together with the disk.
+//! After such a claim the check waits a while for a newer member view, which other voters send to a
+//! waiting node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,20 +48,19 @@ use crate::membership::MemberView;
 use crate::proto::{peer, store};
 use crate::runtime::{self, Instant, watch};
 
-/// A leader is waited for so long after others have last heard it, in times of
-/// [`RollbackCheck::timeout`].
+/// How long to wait for a silent leader, as a multiple of [`RollbackCheck::timeout`].
 const LEADER_MISSED: u32 = 4;
 
 /// A vote for this node is a vote for nobody.
 const NOBODY: NodeId = NodeId(0);
 
-/// Compares this node's log and vote with what its peers remember of them, and answers the same
-/// question of others.
+/// Compares this node's log and vote with what its peers remember of them, and responds to the
+/// checks of its peers.
 pub struct RollbackCheck {
     instance: Arc<CurrentInstance>,
     peers: Arc<Peers>,
     timing: Timing,
-    /// The peer_reports that peers sent with their own requests to this node.
+    /// The reports that peers sent with their own requests to this node.
     told: watch::Sender<BTreeMap<NodeId, PeerReport>>,
     findings: Mutex<Findings>,
     /// The node stands for no election before its log reaches this index.
@@ -79,7 +79,7 @@ impl RollbackCheck {
         }
     }
 
-    /// Forgets what was found out for an earlier instance.
+    /// Clears the findings of an earlier instance.
     pub(super) fn begin(&self) {
         self.told.send_if_modified(|told| {
             told.clear();
@@ -100,13 +100,13 @@ impl RollbackCheck {
             .unwrap_or_default()
     }
 
-    /// Runs the check until it passes or `deadline` is over. In the latter case the node still may
-    /// not vote, and this is to be called again.
+    /// Runs the check until it passes or `deadline` is over. After the deadline the node still may
+    /// not vote, and the caller must call this again.
     ///
-    /// All peers are asked, unless they have asked this node and sent their answer with the
-    /// question. When all voters have answered there is nothing more to know. A single dead one
-    /// must not delay every restart for ever, so the check does without the rest [`Self::timeout`]
-    /// after a majority has answered. Without a majority nothing could be decided anyway.
+    /// The check asks every peer, except those that have sent their report with a request of their
+    /// own. It can decide at once when all voters have responded. A single dead voter must not
+    /// block every restart, so the check stops waiting for the rest [`Self::timeout`] after a
+    /// majority has responded. Without a majority no leader could be elected anyway.
     ///
     /// # Errors
     /// [`StartError::Forgotten`] when a peer remembers more than this node holds.
@@ -123,7 +123,8 @@ impl RollbackCheck {
             let of_this_node = |(node, said): (&NodeId, &PeerReport)| (*node, said.of_this_node);
             let mut remembered: BTreeMap<_, _> = asked.iter().map(of_this_node).collect();
             remembered.insert(me, held);
-            // Read after the answers: the leader may have shown a newer one meanwhile.
+            // The view is read after the responses, because the leader may have sent a newer one
+            // meanwhile.
             let view = self.peers.tls().view().get();
             let voters = self.voters(&view);
             let times = (began, runtime::now());
@@ -146,18 +147,18 @@ impl RollbackCheck {
             } else if runtime::now() >= deadline {
                 return Ok(());
             } else {
-                // A refused connection is an answer within no time at all.
+                // A refused connection fails at once, so the loop needs a backoff.
                 runtime::sleep((began + self.timing.election().0) - runtime::now()).await;
             }
         }
         Ok(())
     }
 
-    /// The sets of voters that an election of today needs a majority of, each.
+    /// The sets of voters in force. An election needs a majority of each set.
     ///
-    /// The log may end with a change of voters that no leader has told to be committed. Raft counts
-    /// votes by it all the same. The member view does not have it yet, and may name a dead node as
-    /// the only voter.
+    /// The log may end with a change of voters that is not known to be committed. Raft counts votes
+    /// by that change all the same. The member view does not have the change yet, and may name a
+    /// dead node as the only voter.
     fn voters(&self, view: &MemberView) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.instance.metrics();
         let logged = metrics.as_ref().map(|metrics| &metrics.membership_config);
@@ -171,13 +172,13 @@ impl RollbackCheck {
         )
     }
 
-    /// How long a node waits for the last voters to answer.
+    /// How long a node waits for the last voters to respond.
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.timing.election().1 * 4
     }
 
-    /// Returns a peer's peer_report, if the peer keeps a log and answers.
+    /// Returns a peer's report, if the peer keeps a log and responds.
     async fn peer_report_from(&self, node: NodeId) -> Option<(NodeId, PeerReport)> {
         if let Some(told) = self.told_by(node).await {
             return Some((node, told));
@@ -192,9 +193,9 @@ impl RollbackCheck {
         Some((node, said))
     }
 
-    /// Returns the peer_report that a peer sent unasked. When two nodes start at once, the one
-    /// with the smaller id asks, and the other waits a moment for it: one connection instead of
-    /// two.
+    /// Returns the report that a peer sent unasked. When two nodes start at once, the one with the
+    /// smaller id asks, and the other waits a moment for that request. This saves one of two
+    /// connections.
     async fn told_by(&self, node: NodeId) -> Option<PeerReport> {
         let mut told = self.told.subscribe();
         if node < self.peers.identity().node {
@@ -233,13 +234,14 @@ impl RollbackCheck {
     /// The vote and the log of this node, as far as they are on the disk.
     fn own(&self) -> Option<PeerPosition> {
         self.instance.with(|instance| {
-            // First the log: the vote is never of an earlier term.
+            // The log is read first, so that the vote is never of an earlier term than the log.
             let last = instance.log.durable().or(instance.log.last());
             held(instance.log.vote(), last)
         })
     }
 
-    /// The vote and the log that a peer says it has. None if no peer can have them.
+    /// Decodes the vote and the log that a peer reports of itself. None if the numbers are
+    /// impossible.
     fn position_of_peer(&self, term: u64, last: Option<store::LogId>) -> Option<PeerPosition> {
         let own = self.instance.with(|instance| instance.log.vote()).flatten();
         let vote = store::Vote {
@@ -251,8 +253,8 @@ impl RollbackCheck {
     }
 
     /// Votes for nobody in the highest term that another voter knows, if this node has `held` an
-    /// earlier one. It may have voted in that term and forgotten it. Returns whether nothing is
-    /// left to give up.
+    /// earlier term. This node may have voted in that term and forgotten it. Returns whether this
+    /// node's vote has reached that term.
     async fn forgo_votes(&self, held: PeerPosition) -> bool {
         let term = self.findings().term;
         if held.term >= term {
@@ -269,8 +271,8 @@ impl RollbackCheck {
         matches!(raft.vote(vote).await, Ok(answer) if answer.vote_granted)
     }
 
-    /// Answers `node`, which asks what this one remembers of it and sends what it remembers itself.
-    /// None while this node keeps no log.
+    /// Responds to `node`, which asks for its remembered position and sends its own report in
+    /// `memory`. Returns None while this node keeps no log.
     pub(super) fn answer(
         &self,
         node: NodeId,
@@ -281,7 +283,7 @@ impl RollbackCheck {
         let told = memory.and_then(|memory| {
             let of_this_node = convert::position_in(memory.term, memory.last).ok()?;
             let own = self.position_of_peer(memory.own_term, memory.own_last)?;
-            // It has just started, so it hears nobody.
+            // The peer has just started, so it hears no leader.
             let leader = None;
             Some(PeerReport {
                 of_this_node,
@@ -294,11 +296,12 @@ impl RollbackCheck {
                 .send_if_modified(|known| known.insert(node, told) != Some(told));
         }
         let metrics = self.instance.metrics()?;
-        // A leader that was there a moment ago may come back, and it knows what it counted on.
+        // A recent leader may return, and it knows which entries this peer acknowledged.
         let silence = runtime::now() - self.peers.heard_leader();
         let leader = metrics.current_leader;
         let leader = leader.filter(|_| silence < self.timeout() * LEADER_MISSED);
-        // Raft counts on an entry that was acknowledged to this leader, and never looks behind it.
+        // A leader relies on every entry that was acknowledged to it, and never checks earlier
+        // entries again.
         let replication = metrics.replication;
         let leads = replication.is_some();
         let acknowledged = replication.and_then(|all| all.get(&node).copied().flatten());
@@ -313,8 +316,8 @@ impl RollbackCheck {
         })
     }
 
-    /// Whether this node has acknowledged entries to `leader` since that one leads. None when it
-    /// does not answer, or leads no more.
+    /// Whether this node has acknowledged entries to `leader` in its current term. None when
+    /// `leader` does not respond or no longer leads.
     pub async fn is_counted_on(&self, leader: NodeId) -> Option<bool> {
         counted_on(&self.ask(leader).await?)
     }
@@ -325,13 +328,13 @@ impl RollbackCheck {
             .with(|instance| instance.log.remember(node, position));
     }
 
-    /// Forgets what `node` acknowledged: it has deleted its log in order.
+    /// Forgets what `node` acknowledged: that node has deleted its log on purpose.
     pub fn forget(&self, node: NodeId) {
         self.instance.with(|instance| instance.log.forget(node));
     }
 
-    /// Lets this node vote: its log and vote are what its peers remember, or it has neither, and no
-    /// peer can remember any.
+    /// Lets this node vote. Either its log and vote match what its peers remember, or its stores
+    /// are new and no peer can remember anything.
     pub(super) fn pass(&self) {
         self.instance.with(|instance| instance.log.allow_votes());
         self.allow_elections();
@@ -351,14 +354,15 @@ impl RollbackCheck {
         }
     }
 
-    /// Whether a candidate whose log ends with `last` has what this node may have forgotten.
+    /// Whether a candidate whose log ends with `last` has the entries that this node may have
+    /// forgotten.
     pub(super) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
         let last = last.map_or((0, 0), |last| (term_of(last), last.index));
         self.findings().restriction.allows(runtime::now(), last)
     }
 
-    /// Asks the voter with the longest log whether it is still there, if this node waits for its
-    /// election.
+    /// Probes the voter with the longest log while this node waits for its election. A response
+    /// prolongs the election restriction.
     pub async fn look_after_longest_log(&self) {
         let Some(own) = self.own() else {
             return;
@@ -375,14 +379,14 @@ impl RollbackCheck {
         }
     }
 
-    /// Keeps this node from standing for election until its log reaches `index`: before that the
-    /// log says nothing of the present.
+    /// Keeps this node from standing for election until its log reaches `index`. A shorter log says
+    /// nothing about the present cluster.
     pub fn set_elects_from(&self, index: LogIndex) {
         self.elects_from.store(index.0, Ordering::SeqCst);
     }
 }
 
-/// Whether the leader that gave this answer counts on the node that has asked. None if it was not
+/// Whether the leader that gave this response counts on the node that has asked. None if it was not
 /// the leader.
 fn counted_on(answer: &peer::RecallResponse) -> Option<bool> {
     answer.leads.then_some(answer.acknowledged.is_some())

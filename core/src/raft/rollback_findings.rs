@@ -1,4 +1,4 @@
-//! The answers of a node's peers to the rollback check, and the verdict that follows from them.
+//! The responses of a node's peers to the rollback check, and the verdict that follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,18 +10,18 @@ use crate::membership::assessment::quorum;
 use crate::membership::{MemberView, Role};
 use crate::runtime::Instant;
 
-/// How long a claim of a member that receives no log, as far as is known here, delays the check. A
-/// node without a leader asks after ten seconds who leads, and is then shown the members.
+/// How long the check is delayed by a claim from a member that, by the local view, receives no log.
+/// A node without a leader asks after ten seconds who leads, and then gets the current member view.
 const LONGEST_DOUBT: Duration = Duration::from_secs(20);
 
 /// A peer's report of this node's position and of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PeerReport {
-    /// The position that it remembers of this node.
+    /// The position that the peer remembers of this node.
     pub(super) of_this_node: PeerPosition,
-    /// Its own vote and log.
+    /// The peer's own vote and log.
     pub(super) own: PeerPosition,
-    /// The leader that it hears, or has heard a moment ago.
+    /// The leader that the peer hears or heard recently.
     pub(super) leader: Option<NodeId>,
 }
 
@@ -29,11 +29,11 @@ pub(super) struct PeerReport {
 #[derive(Default)]
 pub(super) struct Findings {
     answered: BTreeSet<NodeId>,
-    /// When the majority of the voters was asked that has answered.
+    /// The start of the round in which a majority of the voters had first responded.
     enough_since: Option<Instant>,
     /// When a member that receives no log first claimed to remember more than this node holds.
     doubted_since: Option<Instant>,
-    /// The highest term in which one of the voters that answered has voted.
+    /// The highest term in which one of the voters that responded has voted.
     pub(super) term: u64,
     pub(super) restriction: ElectionRestriction,
     /// The leaders that voters heard in the last round.
@@ -52,7 +52,7 @@ pub(super) enum Verdict {
 }
 
 impl Findings {
-    /// Notes what the `voters` among the peers that answered have themselves, and whom they hear.
+    /// Notes the terms, logs and leaders that the responding `voters` report of themselves.
     pub(super) fn note_own(
         &mut self,
         answers: &BTreeMap<NodeId, PeerReport>,
@@ -67,8 +67,8 @@ impl Findings {
         }
     }
 
-    /// Judges the positions that are `remembered` of a node that has `held` on its disk. The round
-    /// `began` at one time and it is `now` another.
+    /// Compares the positions that peers have `remembered` of this node with the position `held` on
+    /// its disk. The round started at `began` and ended at `now`.
     pub(super) fn judge(
         &mut self,
         held: PeerPosition,
@@ -96,7 +96,7 @@ impl Findings {
             return Verdict::Undecided;
         };
         let all = voters.iter().all(|set| set.is_subset(&self.answered));
-        // A majority has just said that it hears no leader, or one that has answered.
+        // In this round a majority has responded, and every leader that it names has responded too.
         let present = remembered.keys().copied().collect();
         let no_other_leads = voters.iter().all(|set| enough_remember(set, &present))
             && self.leaders.is_subset(&self.answered);
@@ -108,8 +108,8 @@ impl Findings {
         }
     }
 
-    /// Whether claims that are not believed delay the check. They may be true if the members have
-    /// changed since the view that this node has.
+    /// Whether claims that are not believed delay the check. Such a claim may be true if this
+    /// node's member view is out of date.
     fn waits_for_newer_view(
         &mut self,
         doubted: &[(&NodeId, &PeerPosition)],
@@ -131,15 +131,15 @@ impl Findings {
     }
 }
 
-/// Whether a member can remember anything of others: its role receives the log.
+/// Whether a member can remember positions of others, which it can if its role receives the log.
 fn may_remember(view: &MemberView, node: NodeId) -> bool {
-    // A role that only a later version knows may receive it too.
+    // A role that only a later version knows may receive the log too.
     let receives = |role: i32| Role::from_stored(role).is_none_or(Role::receives_log);
     let row = view.members.get(&node);
     row.is_some_and(|row| receives(row.role))
 }
 
-/// Whether those that `answered` are a majority of `voters`.
+/// Whether the nodes in `responded` include a majority of `voters`.
 fn enough_remember(voters: &BTreeSet<NodeId>, answered: &BTreeSet<NodeId>) -> bool {
     voters.intersection(answered).count() >= quorum(voters.len())
 }

@@ -39,10 +39,10 @@ pub struct Network {
     pub peers: Arc<Peers>,
     /// Remembers what the peers acknowledged.
     pub log: Log,
-    /// An append may take at least so long. openraft would allow less than a heartbeat, and a
-    /// follower whose fsync takes longer would be sent the same entries again and again.
+    /// The least timeout of an append. openraft would allow less than a heartbeat, and a follower
+    /// whose fsync takes longer would be sent the same entries again and again.
     pub timeout: Duration,
-    /// A notice of a commit waits so long for entries.
+    /// How long a commit notice waits for entries.
     pub notice_hold: Duration,
 }
 
@@ -74,13 +74,13 @@ pub struct Sender {
     log: Log,
     timeout: Duration,
     notice_hold: Duration,
-    /// Whether the target had watchers when it last answered.
+    /// Whether the target had watchers when it last responded.
     watched: Arc<AtomicBool>,
-    /// Open, unless an append is on its way or was never answered.
+    /// The open stream. None while an append is in flight, or after one got no response.
     stream: Option<AppendStream>,
 }
 
-/// The answers to a stream of appends, in their order.
+/// The responses to a stream of appends, in their order.
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 fn request<M>(message: M, timeout: Duration) -> Request<M> {
@@ -89,7 +89,7 @@ fn request<M>(message: M, timeout: Duration) -> Request<M> {
     request
 }
 
-/// The deadline of a snapshot. One that makes no progress is given up long before.
+/// The deadline of a snapshot. A transfer that makes no progress is given up long before.
 const LONGEST_SNAPSHOT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Returns when `taken` has not grown for `limit`, or for a little longer.
@@ -105,8 +105,8 @@ async fn stalls(taken: &AtomicU64, limit: Duration) {
     }
 }
 
-/// The error for openraft. It backs off from a target that is unreachable, and retries at once
-/// after other failures.
+/// The error for openraft. openraft backs off from a target that is unreachable, and retries at
+/// once after other failures.
 fn failed(status: &Status) -> RPCError<Types> {
     match status.code() {
         tonic::Code::DeadlineExceeded
@@ -164,7 +164,7 @@ impl Sender {
         }
     }
 
-    /// The vote that an answer names.
+    /// The vote that a response names.
     fn vote_of_peer(&self, vote: Option<&store::Vote>) -> Result<Vote, RPCError<Types>> {
         let (own, me) = (self.log.vote(), self.peers.identity().node);
         let vote = convert::answered_vote(vote, own.as_ref(), me);
@@ -195,8 +195,9 @@ impl Sender {
     }
 }
 
-/// Sends the head, then the chunks as they are read, and counts those that were `taken`. A read
-/// error ends the stream early. The receiver finds no end mark then, and discards what it has.
+/// Sends the head, then the chunks as they are read, and counts in `taken` the parts that the
+/// transport has taken. A read error ends the stream early. The receiver finds no end mark then,
+/// and discards what it has.
 fn snapshot_parts(
     head: peer::SnapshotHead,
     outgoing: Outgoing,
@@ -260,7 +261,7 @@ impl RaftNetworkV2<Types> for Sender {
             Err(Elapsed) => Err(Status::deadline_exceeded("no answer in time")),
         };
         call.end(&answer);
-        // The answer to entries waits for the peer's disk.
+        // The response to entries waits for the peer's disk.
         if !sent_entries && answer.is_ok() {
             self.round_trips.observe(runtime::now() - began);
         }
@@ -268,8 +269,9 @@ impl RaftNetworkV2<Types> for Sender {
         if fails!("buggify/append.answer-lost") {
             return Err(failed(&Status::unavailable("the answer was lost")));
         }
-        // A peer answers when all that it took before is on its disk. An append without entries
-        // acknowledges the entry before them, too: the answer to that one may have been lost.
+        // A peer responds only when everything that it accepted before is on its disk. So an append
+        // without entries also acknowledges the previous entry, whose own response may have been
+        // lost.
         let acknowledged = |last: Option<super::types::LogId>| {
             if let Some(last) = last {
                 let last = (term_of(&last), last.index);
@@ -369,8 +371,8 @@ impl RaftNetworkV2<Types> for Sender {
         let answered = convert::answered_vote(answered, own.as_ref(), me);
         let answered =
             answered.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
-        // Unless it was refused for a higher vote, the target has the snapshot on its disk, and
-        // this leader counts on that from now on.
+        // Unless the target responded with a higher vote, it has the snapshot on its disk, and this
+        // leader relies on that from now on.
         if let Some(last) = holds.filter(|_| answered == vote) {
             let last = (term_of(&last), last.index);
             let term = vote.leader_id.term;

@@ -1,7 +1,7 @@
 //! The receiving half of the messages between members.
 //!
-//! Everything is refused that is not addressed to this node, this cluster and this epoch. While
-//! Raft is not running (at start, or after an IO error) only `report` answers.
+//! A message is refused unless it is addressed to this node, this cluster and this epoch. While
+//! Raft is not running (at start, or after an IO error) only `report` responds.
 
 use std::io;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::transport::Connection;
 /// The most commands in a forwarded batch, so that a peer cannot make this node hold more.
 const MAX_COMMANDS: usize = 4096;
 
-/// Makes this node's answer to `report`. The node knows more of itself than its replica does.
+/// Makes this node's response to `report`. The node knows more of itself than its replica does.
 pub type MakeReport =
     Arc<dyn Fn() -> BoxFuture<'static, io::Result<peer::ReportResponse>> + Send + Sync>;
 
@@ -52,7 +52,7 @@ impl Clone for PeerService {
 }
 
 impl PeerService {
-    /// Serves `replica`, and answers `report` with what `make_report` returns.
+    /// Serves `replica`, and responds to `report` with what `make_report` returns.
     #[must_use]
     pub fn new(replica: Arc<Replica>, make_report: MakeReport) -> Self {
         Self {
@@ -78,8 +78,8 @@ impl PeerService {
             .iter()
             .find_map(|entry| check_known(entry).err());
         if unknown.is_some() {
-            // openraft judges the vote first. Only the leader can end this node with a command that
-            // it does not know, and a deposed one cannot.
+            // openraft judges the vote first. Only the current leader may stop this node with an
+            // unknown command; a deposed leader may not.
             append.entries.clear();
             append.leader_commit = None;
         }
@@ -126,8 +126,8 @@ impl PeerService {
         self.replica.read_index().ok_or_else(not_running)
     }
 
-    /// The sender and the message of a call that was addressed to this node by the node that it
-    /// names.
+    /// Returns the sender and the message of a call, after checking that the route names the true
+    /// sender and this node.
     fn accept<M: Routed>(&self, request: Request<M>) -> Result<(NodeId, M), Status> {
         let sender = sender(&request)?;
         let message = request.into_inner();
@@ -153,8 +153,8 @@ impl PeerService {
         Ok((raft, vote))
     }
 
-    /// Checks who sent a frame that came by a connection of `sender`. A node speaks only for the
-    /// node of its certificate.
+    /// Checks the route of a message that arrived on a connection of `sender`. A peer may speak
+    /// only for the node that its certificate names.
     fn check(&self, sender: NodeId, route: Option<&peer::Route>) -> Result<NodeId, Status> {
         let here = self.replica.peers().identity();
         let from = here.check(route).map_err(Status::failed_precondition)?;
@@ -169,9 +169,9 @@ impl PeerService {
 
     /// Raft, once the rollback check has passed.
     ///
-    /// Until then this node takes nothing from a leader either. If it had forgotten what it
-    /// acknowledged, the leader would find out, and openraft's leader panics over that in a debug
-    /// build and retries for ever in another.
+    /// Until then this node accepts nothing from a leader either. If this node had lost
+    /// acknowledged entries, the leader would see its log go back. openraft's leader then panics in
+    /// a debug build and retries for ever in a release build.
     fn checked_raft(&self) -> Result<NodeRaft, Status> {
         if let Some(raft) = self.replica.checked_raft() {
             return Ok(raft);
@@ -313,7 +313,7 @@ impl peer_server::Peer for PeerService {
         let vote = convert::leaders_vote(head.vote.as_ref(), own.as_ref(), leader);
         let vote = vote.map_err(malformed)?;
         if let Some(own) = own.filter(|own| own.leader_id.term > vote.leader_id.term) {
-            // A deposed leader: nothing is received from it.
+            // The sender is a deposed leader, so its snapshot is not received.
             return Ok(Response::new(peer::SnapshotResponse {
                 vote: Some(convert::vote_out(&own)),
             }));
@@ -344,8 +344,8 @@ impl peer_server::Peer for PeerService {
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(stopped)?;
-        // openraft skips a snapshot of entries that are committed here, and answers at once. These
-        // entries may be in memory only, but after the answer the leader counts on the disk.
+        // openraft skips a snapshot of entries that are committed here, and responds at once. These
+        // entries may be in memory only, but after the response the leader counts on the disk.
         if let Some(last) = last_log_id.filter(|_| answer.vote == vote) {
             let durable = self.replica.wait_durable(last.index).await;
             durable.map_err(stopped)?;

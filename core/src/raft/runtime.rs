@@ -14,8 +14,8 @@ use rand::rngs::SmallRng;
 
 use crate::runtime::{self, Elapsed, Instant, Sleep, Task, TaskEnd, watch};
 
-/// The clock begins so late: openraft computes instants before the present, also in a world that
-/// has just started.
+/// The offset of openraft's clock. openraft computes instants in the past, even in a simulation
+/// that has just started.
 const HEADROOM: Duration = Duration::from_secs(3600);
 
 tokio::task_local! {
@@ -23,13 +23,13 @@ tokio::task_local! {
     static LATER: Duration;
 }
 
-/// Starts openraft by `start` so that it ticks about once in a heartbeat of this length.
+/// Runs `start`, which starts openraft, so that openraft ticks about once per `heartbeat`.
 ///
-/// By itself it would tick each 13/64 of a heartbeat, and each tick wakes a thread and two tasks of
-/// a node that has nothing to do. Ticks only look whether an election or a heartbeat is due by the
-/// clock. openraft sleeps *until* a time only between ticks, towards the next multiple of the
-/// period. A sleep that is longer by eleven tenths of a heartbeat leaves every sixth tick, 1.22
-/// heartbeats apart, and at each of them a heartbeat is sent.
+/// By default openraft ticks every 13/64 of a heartbeat, and each tick wakes a thread and two tasks
+/// of an idle node. Ticks only check whether an election or a heartbeat is due by the clock.
+/// openraft sleeps *until* a time only between ticks, towards the next multiple of the period. A
+/// sleep that is longer by eleven tenths of a heartbeat leaves every sixth tick, 1.22 heartbeats
+/// apart, and at each of them a heartbeat is sent.
 pub async fn with_rare_ticks<T>(heartbeat: Duration, start: impl Future<Output = T>) -> T {
     LATER.scope(heartbeat * 11 / 10, start).await
 }
@@ -115,7 +115,7 @@ impl openraft_rt::AsyncRuntime for RaftRuntime {
         F: Future + OptionalSend + 'static,
         F::Output: OptionalSend + 'static,
     {
-        // A task that is started by a task of openraft sleeps like it.
+        // A task inherits the extra delay from the openraft task that spawns it.
         match LATER.try_with(|later| *later) {
             Ok(later) => runtime::spawn(LATER.scope(later, future)),
             Err(_) => runtime::spawn(future),
@@ -165,7 +165,7 @@ impl openraft_rt::AsyncRuntime for RaftRuntime {
     type Mutex<T: OptionalSend + 'static> = openraft_rt_tokio::TokioMutex<T>;
 
     fn new(_threads: usize) -> Self {
-        // Only openraft's own tests make a runtime; a node runs in one that is there already.
+        // Only openraft's own tests make a runtime; a node runs in an existing runtime.
         Self
     }
 

@@ -23,8 +23,8 @@ pub enum Content {
     Staged(Slot),
 }
 
-/// The right to receive a snapshot. There is one place to stage it, so only one is received at a
-/// time.
+/// The right to receive a snapshot. There is one staging area, so only one snapshot is received at
+/// a time.
 pub type Slot = OwnedMutexGuard<()>;
 
 /// A snapshot being sent.
@@ -64,7 +64,7 @@ impl Outgoing {
     }
 }
 
-/// A snapshot being received. It is staged beside the state, which goes on as it is.
+/// A snapshot being received. It is staged beside the state, which stays in use meanwhile.
 pub struct Incoming {
     deferred: DeferredCommit,
     slot: Slot,
@@ -85,7 +85,7 @@ impl Incoming {
     /// Takes the next message.
     ///
     /// # Errors
-    /// When it does not follow the one before, or cannot be written.
+    /// When the message is out of sequence or cannot be written.
     pub async fn write(&mut self, message: Bytes) -> io::Result<()> {
         let staged = self.deferred.run(move |state| state.stage(&message));
         self.staged = staged.await.map_err(io::Error::other)?;

@@ -3,12 +3,12 @@
 //! Durability demands this order:
 //!
 //! 1. Entries come in a stream and are gathered into batches of bounded size.
-//! 2. A batch waits until this node's own log has it on disk. openraft applies what a majority has,
-//!    and after a crash a state that is ahead of its own log could not be explained.
-//! 3. The batch is applied on the state's own worker, in a SQLite transaction that several batches
-//!    share. The applied id is in it.
-//! 4. The answers go out. A reader of the state reads inside the transaction, or has it committed
-//!    first (`deferred_commit.rs`).
+//! 2. A batch waits until this node's own log has its entries on disk. openraft applies what a
+//!    majority has, so a crash could otherwise leave the state ahead of its own log.
+//! 3. The batch is applied on the state's own worker thread, in a SQLite transaction that several
+//!    batches share. That transaction also stores the applied log id.
+//! 4. The responses go out. A reader of the state reads inside the transaction, or commits the
+//!    transaction first (`deferred_commit.rs`).
 //!
 //! Those transactions are not synced. The state becomes durable at a *durable point*: a commit with
 //! an fsync, made when openraft asks for a snapshot. The snapshot *is* that point. Nothing is
@@ -67,7 +67,7 @@ pub struct StateMachine {
     directory: PathBuf,
     log: Log,
     snapshots: Snapshots,
-    /// Has the last durable point, which openraft is told is the current snapshot.
+    /// Holds the last durable point, which openraft sees as the current snapshot.
     positions: StateProgress,
     cleaner: Worker,
     checkpointer: Arc<Mutex<Checkpointer>>,
@@ -79,8 +79,8 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Adapts `state`. It was made durable before, so that nothing it says it applied can be lost
-    /// any more. Its write-ahead log has `unmoved` bytes of an earlier run.
+    /// Adapts `state`. The caller has made the state durable, so none of its applied entries can be
+    /// lost. Its write-ahead log has `unmoved` bytes of an earlier run.
     pub fn new(
         state: Arc<Mutex<State>>,
         deferred: DeferredCommit,
@@ -119,14 +119,16 @@ impl StateMachine {
         self.positions.clone()
     }
 
-    /// Applies what an earlier run knew to be committed. openraft would do so at its start, but
-    /// would read many entries at once whatever their size. It finds nothing left to do.
+    /// Applies what an earlier run knew to be committed. openraft would do so at its start, but it
+    /// reads many entries at once whatever their size. After this call openraft finds nothing left
+    /// to apply.
     ///
-    /// The entries behind are decoded too, so that a node never stands for election with a log that
+    /// The later entries are decoded too, so that a node never stands for election with a log that
     /// it could not apply.
     ///
     /// # Errors
-    /// When the log cannot be read, or an entry not be applied, now or later.
+    /// When the log cannot be read, a committed entry cannot be applied, or a later entry is
+    /// unknown to this version.
     pub async fn catch_up(&mut self) -> io::Result<()> {
         let mut log = self.log.clone();
         let committed = self.log.committed().map_or(0, |id| id.index + 1);
@@ -148,10 +150,10 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Moves the write-ahead log into the database when it has grown. Most of it is moved beside
-    /// other writes. The rest, which they added meanwhile, is moved while nothing is written:
-    /// SQLite starts the file over only if a transaction begins with everything moved, and under
-    /// load one is nearly always open.
+    /// Moves the write-ahead log into the database when it has grown. A first checkpoint runs
+    /// concurrently with the writes. A second one moves the pages added meanwhile, while nothing is
+    /// written: SQLite starts the file over only if a transaction begins with everything moved, and
+    /// under load a transaction is nearly always open.
     fn clean_up(&mut self, bytes: usize) {
         self.unmoved = self.unmoved.saturating_add(bytes);
         if self.unmoved < CHECKPOINT_BYTES {
@@ -204,7 +206,7 @@ impl StateMachine {
             let positions = self.positions.clone();
             let apply = move |state: &mut State| {
                 let applied = part.apply(state, may_hold)?;
-                // Under the state's lock, as durable points are noted.
+                // Noted under the state's lock, like durable points.
                 positions.note_applied(convert::log_id_in(&applied.last));
                 Ok::<_, StateError>(applied)
             };
@@ -271,10 +273,10 @@ pub struct Builder {
     positions: StateProgress,
 }
 
-/// Makes everything durable that is applied, and notes how much that is.
+/// Makes everything applied durable, and notes the new durable point.
 ///
-/// It is noted under the state's lock. A snapshot may be installed before the builder's task runs
-/// again, and the durable point must not go back behind that.
+/// The point is noted under the state's lock. A snapshot may be installed before the builder's task
+/// runs again, and the durable point must not fall back below that snapshot.
 fn durable_point(state: &mut State, positions: &StateProgress) -> Result<Applied, StateError> {
     state.make_durable()?;
     positions.note_durable(state.applied());
@@ -355,7 +357,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let installed = self.deferred.run(install).await.map_err(io::Error::other)?;
         let last = meta.last_log_id;
         if installed.log_id != last.as_ref().map(convert::log_id_out) {
-            // A start goes by what the state itself says.
+            // The next start trusts the state's own applied id, not the head of the snapshot.
             return Err(io::Error::other("a snapshot is not what its head says"));
         }
         fault_point!("buggify/snapshot.installed");
@@ -404,8 +406,8 @@ mod tests {
 
     type Real = Types;
 
-    /// The damage is met only after the entries before it were applied, so that not all entries
-    /// were read at once.
+    /// The node meets the damage only after it has applied the entries before it. This shows that
+    /// it does not read all entries at once.
     #[tokio::test]
     async fn entries_committed_before_the_start_are_read_in_pieces() {
         const LARGE: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! A replica's two databases, log and state, opened so that the log goes on where the state ends.
+//! A replica's two databases, log and state, opened so that the log continues where the state ends.
 
 use std::io;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ pub(super) const LAYOUTS: [&Layout; 2] = [&journal::LAYOUT, &state::LAYOUT];
 /// How a replica's stores are opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stores {
-    /// They must be there.
+    /// The stores must exist.
     Existing,
-    /// They may be created: at bootstrap, and when a member begins to receive the log.
+    /// The stores may be created: at bootstrap, and when a member begins to receive the log.
     ///
-    /// Nothing was promised over them. Peers could only remember an earlier time as a standby,
-    /// which ended with its log.
+    /// The node has acknowledged nothing with these stores. Peers could only remember an earlier
+    /// period as a standby, whose log was deleted on purpose.
     New,
 }
 
@@ -44,7 +44,7 @@ pub enum StartError {
     /// The state cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
-    /// Its disk was rolled back to an older state.
+    /// This node's disk was rolled back to an older state.
     #[error(
         "{peer} remembers that this node acknowledged more than its disk holds ({remembered}): the disk was put \
          back to an older state. Keep the directory. If `quorate status` on another node shows a leader, remove \
@@ -63,7 +63,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether each further try will end in the same way, whatever happens to the disk.
+    /// Whether every retry will fail in the same way, whatever happens to the disk.
     #[must_use]
     pub fn is_final(&self) -> bool {
         matches!(
@@ -76,8 +76,7 @@ impl StartError {
         Self::Raft(cause_of(error))
     }
 
-    /// Tells apart what is wrong with the log and with the state when one cannot be applied to the
-    /// other.
+    /// Classifies a failure to apply the log as an error of the state or of the log.
     pub(super) fn not_applied(error: io::Error) -> Self {
         match error.downcast::<StateError>() {
             Ok(error) => Self::State(error),
@@ -113,8 +112,8 @@ impl OpenStores {
         let unmoved = runtime::blocking(move || rewrite_wals(&rewritten)).await?;
         let log = Log::open(databases, stores.mode(), node)?;
         let mut state = State::open(databases, stores.mode())?;
-        // openraft purges its log up to what the state says it applied, without asking, so that has
-        // to be durable first.
+        // openraft purges its log up to the state's applied id without asking, so the state has to
+        // be durable first.
         state.make_durable()?;
         check_follows(log.purged().map_or(0, |id| id.index), &state)?;
         let readers = Arc::new(Readers::open(databases)?);
@@ -145,8 +144,8 @@ pub(super) fn is_open(databases: &Databases) -> bool {
         .any(|layout| databases.open_connections(layout) > 0)
 }
 
-/// Makes certain what the stores will hold when they are opened, and answers the bytes of the
-/// state's write-ahead log.
+/// Rewrites both write-ahead logs, so that what the stores read from them is durable. Returns the
+/// bytes of the state's write-ahead log.
 fn rewrite_wals(databases: &Databases) -> Result<usize, DatabaseError> {
     let disk = runtime::disk();
     databases.rewrite_wal(&*disk, &journal::LAYOUT)?;
@@ -154,9 +153,9 @@ fn rewrite_wals(databases: &Databases) -> Result<usize, DatabaseError> {
     Ok(usize::try_from(unmoved).unwrap_or(usize::MAX))
 }
 
-/// Whether the log goes on where the state ends. The log is purged only up to a durable point of
-/// the state. A state that ends before has lost something, and applying the log to it would pass
-/// over what lies between.
+/// Checks that the log continues where the state ends. The log is purged only up to a durable point
+/// of the state. A state that ends earlier has lost entries, and applying the log to it would skip
+/// them.
 ///
 /// # Errors
 /// When entries are missing between the two.

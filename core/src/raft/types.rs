@@ -72,7 +72,7 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// Bytes that it takes, nearly.
+    /// The approximate size of the payload in bytes.
     #[must_use]
     pub fn weight(&self) -> usize {
         self.command.as_ref().map_or(0, Bytes::len) + 64

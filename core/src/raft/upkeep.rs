@@ -12,7 +12,7 @@ use crate::runtime;
 use crate::state::Sweep;
 use crate::storage::sqlite::Databases;
 
-/// Versions of keys that one step of the sweep behind compaction looks at.
+/// How many versions of keys one step of the sweep after a compaction examines.
 const SWEEP: u32 = 1_000;
 
 /// Removes from log and state what is no longer needed.
@@ -59,9 +59,9 @@ impl Upkeep {
         })
     }
 
-    /// Goes one step towards a log that has no more bytes than it should: names a snapshot, or
-    /// purges what the last one covers. It does nothing for a log that is short enough, and waits
-    /// for nothing that it begins, so it is to be called again and again.
+    /// Takes one step to bring the log within its limit of bytes: triggers a snapshot, or purges
+    /// what the last snapshot covers. It does nothing for a log that is short enough. It does not
+    /// wait for what it triggers, so the caller must call it periodically.
     ///
     /// openraft postpones a purge while it sends the same entries to a follower.
     pub async fn shorten_log(&self, room: FreeSpace) {
@@ -91,7 +91,7 @@ impl Upkeep {
         }
     }
 
-    /// The bytes of the log's entries, nearly, while Raft runs.
+    /// The approximate bytes of the log's entries, while Raft runs.
     #[must_use]
     pub fn log_bytes(&self) -> Option<u64> {
         self.instance.with(|instance| instance.log.bytes())

@@ -43,11 +43,11 @@ pub struct NodeSubject {
     pub node: NodeId,
     /// The log index at which it was admitted.
     pub admitted: LogIndex,
-    /// The log index from which on it may vote and lead. Zero if it may not.
+    /// The log index since which the node may vote and lead. Zero if it may not.
     pub votes: LogIndex,
-    /// Names or IP addresses under which clients of the etcd API reach it, from the member table.
-    /// Two members may have the same host, because machines are shared and replaced. A member that
-    /// clients take for another one sees nothing that it could not read itself.
+    /// Names or IP addresses by which clients of the etcd API reach the node, from the member
+    /// table. Two members may have the same host, because machines are shared and replaced. A
+    /// member that clients mistake for another member sees nothing that it could not read itself.
     pub client_hosts: Vec<String>,
 }
 
@@ -108,8 +108,8 @@ impl Authority {
         parameters.serial_number = Some(SerialNumber::from_slice(&serial.0));
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // This clock may be ahead. A node's certificate is replaced when the clock is set, but the
-        // CA's is not.
+        // This clock may be ahead. A node's certificate is replaced when the clock is corrected,
+        // but the CA's certificate is not.
         let usual = Validity::starting(now, AUTHORITY_LIFE);
         let validity = Validity {
             not_before: usual.not_before.min(PROGRAM_BEGAN),

@@ -32,8 +32,8 @@
 //!
 //! A node that was cut off does not know members that were admitted or promoted meanwhile. If it
 //! rejected them, and its old peers were removed, it would stay alone for ever. So a certificate
-//! names the log index of the admission, and the index from which on its owner may vote. A node
-//! that has not applied that index yet accepts the calls by which a leader sends it.
+//! names the log index of the admission, and the index since which its owner may vote. A node that
+//! has not applied that index yet accepts the calls by which a leader replicates that index.
 
 pub mod authority;
 pub mod config;

@@ -23,7 +23,7 @@ pub struct PeerIdentity {
     pub node: NodeId,
     /// The log index at which it was admitted.
     pub admitted: LogIndex,
-    /// The log index from which on it may vote and lead. Zero if it may not.
+    /// The log index since which the node may vote and lead. Zero if it may not.
     pub votes: LogIndex,
     /// The key that the certificate is for.
     pub key: PublicKey,

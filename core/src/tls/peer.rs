@@ -23,8 +23,8 @@ use crate::membership::{MemberView, Role};
 pub enum Standing {
     /// A member in the member table. Its role says what it may do.
     Member,
-    /// Admitted at a log index that this node has not applied. If it may lead, it may send that
-    /// index.
+    /// The peer was admitted at a log index that this node has not applied. A possible leader is
+    /// let in, so that it can replicate its own admission.
     AheadOfUs,
 }
 
@@ -38,7 +38,7 @@ pub enum PeerRefusal {
         node: NodeId,
         /// Its cluster.
         theirs: ClusterId,
-        /// This node's.
+        /// This node's epoch.
         ours: ClusterId,
     },
     /// It belongs to another epoch of the cluster.
@@ -48,14 +48,14 @@ pub enum PeerRefusal {
         node: NodeId,
         /// Its epoch.
         theirs: Epoch,
-        /// This node's.
+        /// This node's epoch.
         ours: Epoch,
     },
     /// It was removed from the cluster.
     #[error("node {0} was removed from the cluster")]
     Removed(NodeId),
-    /// It is no member, and this node has applied the index of its admission. So its row was
-    /// deleted.
+    /// The peer is not in the member table, although this node has applied the index of its
+    /// admission. So its row was deleted.
     #[error("node {0} is no member of the cluster")]
     Unknown(NodeId),
     /// The key of its certificate is not the one that it was admitted with.
@@ -100,8 +100,8 @@ pub fn judge(view: &MemberView, peer: &PeerIdentity) -> Result<Standing, PeerRef
     }
 }
 
-/// Whether a peer may use the etcd API. Only members in the table may. A worker may not, because
-/// its credentials must not change the control plane's keys.
+/// Whether a peer may use the etcd API. Only members in the table may. A spare-only member may not,
+/// because its credentials must not change the control plane's keys.
 pub fn judge_api_client(view: &MemberView, peer: &PeerIdentity) -> Result<(), PeerRefusal> {
     match (judge(view, peer)?, view.members.get(&peer.node)) {
         (Standing::Member, Some(row)) if row.spare_only => Err(PeerRefusal::SpareOnly(peer.node)),
@@ -220,8 +220,8 @@ mod tests {
         };
         assert_eq!(set_role(Role::Voter), [true, true, true]);
         assert_eq!(set_role(Role::Standby), [false, true, true]);
-        // Demoted as of this view. The old certificate's right has ended, and that of a later one
-        // has not.
+        // Demoted as of this view. The old certificate's right has ended, but a later certificate's
+        // right has not.
         assert_eq!(set_role(Role::Spare), [false, false, true]);
     }
 

@@ -45,8 +45,8 @@ impl TimeProvider for Clock {
 pub fn crypto() -> Arc<CryptoProvider> {
     let ring = ring_provider();
     let mut cipher_suites = ring.cipher_suites;
-    // AES-128 is as strong as the one curve, and the processor calculates its SHA-256. With
-    // SHA-384, hashes took a fourteenth of the instructions when five nodes started.
+    // AES-128 is as strong as the one curve, and the processor has instructions for its SHA-256.
+    // With SHA-384, hashes took a fourteenth of the instructions when five nodes started.
     cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(CryptoProvider {
         cipher_suites,

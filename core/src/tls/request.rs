@@ -28,8 +28,8 @@ pub fn create(key: &PrivateKey, cluster: ClusterId, node: NodeId) -> Result<Vec<
     Ok(parameters.serialize_request(key)?.der().to_vec())
 }
 
-/// Returns the key of a request that is exactly what [`create`] makes for this node. It is signed
-/// by its own Ed25519 key, names only this node, and asks for no right to sign.
+/// Returns the key of a request that is exactly what [`create`] makes for this node. Such a request
+/// is signed by its own Ed25519 key, names only this node, and asks for no right to sign.
 pub fn check(request: &[u8], cluster: ClusterId, node: NodeId) -> Result<PublicKey, TlsError> {
     if request.len() > LONGEST {
         return Err(TlsError::Request("is too long"));

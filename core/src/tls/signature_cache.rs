@@ -16,8 +16,8 @@ use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerifica
 
 use super::provider::ed25519_only;
 
-/// The most signatures that are remembered. One more clears the cache. There are about as many as
-/// members and clients.
+/// The most signatures that are remembered. A further one clears the cache. There are about as many
+/// signatures as members and clients.
 const REMEMBERED: usize = 1024;
 
 /// Ed25519 for signatures of certificates.

@@ -16,8 +16,8 @@ pub const BACK_DATED: Duration = Duration::from_secs(3_600);
 /// The beginning of June 2025. This program did not exist before, so an earlier clock is wrong.
 pub const PROGRAM_BEGAN: WallTime = WallTime::from_millis(1_748_736_000_000);
 
-/// How long a node's certificate is valid. A node that was off for longer has to join again, so it
-/// is long. Removal does not depend on it.
+/// How long a node's certificate is valid. A node that was off for longer has to join again, so the
+/// life is long. The removal of a node does not depend on expiry.
 pub const NODE_LIFE: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// How long the CA's own certificate is valid.
@@ -78,14 +78,14 @@ impl Validity {
         WallTime::from_millis(self.not_before.millis() + life / 3 * 2)
     }
 
-    /// Whether the certificate should be replaced now. One that is not valid yet was issued while a
-    /// clock was ahead.
+    /// Whether the certificate should be replaced now. A certificate that is not valid yet was
+    /// issued while a clock was ahead.
     #[must_use]
     pub fn needs_renewal(&self, now: WallTime) -> bool {
         now >= self.renewal_due() || now < self.not_before
     }
 
-    /// The date until which it is valid and what happens then, for the operator of its node.
+    /// Describes for an operator until when the certificate is valid, and what happens then.
     #[must_use]
     pub fn in_words(&self, now: WallTime) -> String {
         let (expires, due) = (self.not_after, self.renewal_due());

@@ -1,6 +1,6 @@
 //! The certificate verifiers for rustls. The ordinary verifiers check chains, dates, names and
-//! signatures. These then reject more peers. They accept more in one case: a certificate that
-//! becomes valid within [`ACCEPTED_EARLY`].
+//! signatures. The verifiers here wrap them and reject more peers. They accept more in only one
+//! case: a certificate that becomes valid within [`ACCEPTED_EARLY`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +117,7 @@ fn roots(trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, Erro
     Ok(Arc::new(roots))
 }
 
-/// A rejection with a reason for the log. The other side sees an alert without it.
+/// A rejection with a reason for the log. The other side sees an alert without the reason.
 fn other(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
 }

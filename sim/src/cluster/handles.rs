@@ -9,7 +9,7 @@ use crate::host::HostId;
 use crate::net::RuleId;
 use crate::world::{Later, Outcome, World};
 
-/// A handle on a node. Most methods answer the handle again, so that calls can be chained.
+/// A handle on a node. Most methods return the handle again, so that calls can be chained.
 pub struct NodeHandle<'cluster, 'world, E: Engine> {
     pub(super) cluster: &'cluster mut Cluster<'world, E>,
     pub(super) host: HostId,
@@ -51,7 +51,7 @@ impl<E: Engine> NodeHandle<'_, '_, E> {
         self
     }
 
-    /// Starts the machine after so long.
+    /// Starts the machine after `delay`.
     pub fn start_after(self, delay: Duration) {
         self.cluster.world.later(delay, Later::Start(self.host));
     }
@@ -69,7 +69,7 @@ pub struct Cut<'cluster, 'world, E: Engine> {
 }
 
 impl<E: Engine> Cut<'_, '_, E> {
-    /// Removes the rules after so long.
+    /// Removes the rules after `delay`.
     pub fn heal_after(self, delay: Duration) {
         self.cluster.world.later(delay, Later::Mend(self.rules));
     }

@@ -1,4 +1,4 @@
-//! Lets intruders at the ports of the nodes: strangers, and members that lie.
+//! Sends intruders to the ports of the nodes: strangers, and members that lie.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,26 +23,27 @@ use crate::seed::Seed;
 use crate::trace::Place;
 use crate::world::{Answer, Later, Outcome, SimulatedTime as _, World as _};
 
-/// An intruder stays for at least so long. Before it lies, a liar has to join.
+/// An intruder stays at least this long, because a liar has to join before it can lie.
 const SHORTEST: Duration = Duration::from_secs(1);
 
-/// A node is cut off for at most so long, so that it does not know a liar. The cluster may need
-/// another leader meanwhile.
+/// The longest time for which a node is cut off so that it does not learn of a liar's admission.
+/// The cluster may need another leader meanwhile.
 const LONGEST_APART: Duration = Duration::from_secs(2);
 
 /// The intruders of a run.
 #[derive(Default)]
 pub(super) struct Intruders {
-    /// Set when they have to go.
+    /// Set when the intruders have to leave.
     over: Arc<AtomicBool>,
-    /// Until then a node is cut off for a liar. A second one could cost the cluster its quorum.
+    /// Until this time a node is cut off for a liar. Cutting off a second node could cost the
+    /// cluster its quorum.
     apart_until: Duration,
     /// How many liars have come. Each has another name and directory.
     liars: u32,
 }
 
 impl Intruders {
-    /// Ends all visits. Later ones are not concerned.
+    /// Ends all visits. Later visits are not affected.
     pub(super) fn end(&mut self) {
         std::mem::take(&mut self.over).store(true, Ordering::SeqCst);
     }
@@ -63,7 +64,7 @@ impl<E: Engine> Cluster<'_, E> {
         outcome
     }
 
-    /// Lets a voter lie to all others for `lasts`, beside what its node says.
+    /// Lets a voter lie to all others for `lasts`, in addition to its node's honest messages.
     pub fn corrupt(&mut self, number: u16, seed: Seed, lasts: Duration) -> Outcome {
         let Some(replica) = self.replica(HostId::new(number)) else {
             return Outcome::Skipped("is not up");
@@ -76,7 +77,7 @@ impl<E: Engine> Cluster<'_, E> {
         Outcome::Installed
     }
 
-    /// The stay of an intruder for so long, on the machine of all intruders.
+    /// Begins a visit of an intruder that ends after `lasts`, on the machine of all intruders.
     fn visit(&mut self, lasts: Duration) -> Visit<E> {
         if !self.world.hosts().contains(&INTRUDERS) {
             self.world.plug(INTRUDERS, Arc::new(|| Box::pin(async {})));
@@ -113,8 +114,8 @@ impl<E: Engine> Cluster<'_, E> {
         Outcome::Installed
     }
 
-    /// A liar joins, and lies as a member. After half of its time an operator removes it, and it
-    /// goes on.
+    /// A liar joins, and lies as a member. After half of its time an operator removes it, and the
+    /// liar keeps lying.
     fn let_liar_in(&mut self, liar: &Liar, lasts: Duration) -> Outcome {
         let now = self.world.now();
         let apart = (lasts / 2).min(LONGEST_APART);
@@ -196,7 +197,7 @@ impl<E: Engine> Cluster<'_, E> {
             runtime::sleep(lasts / 2).await;
             let liar = awaited::<E, _>(&visit, &known).await;
             if let (Some(NodeId(id)), Some(inner)) = (liar, inner.upgrade()) {
-                // If that fails, it goes on lying as a member.
+                // If the removal fails, the liar keeps lying as a member.
                 let _ = remove(&inner, id).await;
             }
         });
@@ -204,7 +205,7 @@ impl<E: Engine> Cluster<'_, E> {
     }
 }
 
-/// Waits for the answer of a task on another machine while a visit lasts.
+/// Waits for the response of a task on another machine while a visit lasts.
 async fn awaited<E: Engine, T>(visit: &Visit<E>, answer: &Answer<T>) -> Option<T> {
     let deadline = E::elapsed() + TIMEOUT;
     while !visit.is_over() && E::elapsed() < deadline {

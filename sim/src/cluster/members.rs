@@ -17,19 +17,19 @@ use crate::sync::guard;
 use crate::trace::Place;
 use crate::world::{Answer, Outcome, SimulatedTime, World};
 
-/// A member may go only if more members than this stay that have no change of their own. Usually
-/// this many vote.
+/// A member may leave only if more than this many members have no change pending. This many usually
+/// vote.
 const FEWEST_MEMBERS: usize = 3;
 /// How long an operator waits for a change before asking again.
 const REPEAT_AFTER: Duration = Duration::from_secs(20);
 
-/// A node over a suspect disk is replaced if it is unhealthy for so long while nothing else is
+/// A node over a suspect disk is replaced if it is unhealthy for this long while nothing else is
 /// wrong.
 const UNHEALTHY_FOR: Duration = Duration::from_secs(10);
-/// Part of the answer to a machine whose join line has been used.
+/// Part of the response to a machine whose join line has been used.
 const USED_UP: &str = "used up";
-/// Part of the answer to a machine whose name belongs to a member. The machine has been admitted
-/// before, and has lost that with its disk.
+/// Part of the response to a machine whose name belongs to a member. The machine has been admitted
+/// before, and has lost its identity with its disk.
 const TAKEN: &str = "is taken";
 /// The count of nodes that have found damage on their disks.
 const FOUND: &str = "damage-found";
@@ -40,14 +40,14 @@ const NEEDED: &str = "the voters cannot spare it";
 pub(super) struct MemberRequest {
     pub(super) host: HostId,
     pub(super) what: Goal,
-    /// The request to a node that is not answered yet.
+    /// The request to a node that has no response yet.
     asked: Option<Answer<bool>>,
     /// When the request is repeated.
     again: Duration,
 }
 
 impl MemberRequest {
-    /// The member that will never answer again, if there is one.
+    /// The member that will never respond again, if there is one.
     const fn dead(&self) -> Option<u64> {
         match self.what {
             Goal::Remove(id) | Goal::Replace(id) => Some(id),
@@ -59,7 +59,7 @@ impl MemberRequest {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     Join,
-    /// The member of this id leaves in order.
+    /// The member of this id leaves gracefully.
     Leave(u64),
     /// The machine of this member is dead, and the member is removed.
     Remove(u64),
@@ -108,15 +108,17 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     /// Whether the voters keep a quorum if this member is lost for good, beside those that are dead
-    /// or damaged. A plan of faults cannot know: the cluster may have fewer voters than at first.
+    /// or damaged. A plan of faults cannot know this in advance: the cluster may have fewer voters
+    /// than at first.
     fn can_spare(&self, member: u64) -> bool {
         let dead = self.changes.iter().filter_map(MemberRequest::dead);
         let lost = dead.chain(self.damaged.iter().copied()).chain([member]);
         self.world.witness().survives(&lost.collect())
     }
 
-    /// Replaces a node, as the message of a node says that refuses to start. The member is removed,
-    /// and its machine joins with an empty disk. The change is done later, while the cluster runs.
+    /// Replaces a node, as the error message of a node that refuses to start advises. The member is
+    /// removed, and its machine joins with an empty disk. The change is done later, while the
+    /// cluster runs.
     pub fn replace(&mut self, number: u16) {
         let host = HostId::new(number);
         let member = self.member(host);
@@ -234,7 +236,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.world.start(host)
     }
 
-    /// Tells a node to stop in order. Its service starts it again.
+    /// Tells a node to stop gracefully. Its service starts it again.
     fn restart(&mut self, host: HostId) -> Outcome {
         if self.inner(host).is_none() || !guard(&self.operator).stop(host) {
             return Outcome::Skipped("is not up");
@@ -244,7 +246,7 @@ impl<E: Engine> Cluster<'_, E> {
         Outcome::Installed
     }
 
-    /// Asks the leader to transfer leadership, and does not wait for the answer.
+    /// Asks the leader to transfer leadership, and does not wait for the response.
     fn ask_to_lead(&mut self, heir: HostId) -> Outcome {
         let leader = self.leader().map(HostId::new);
         let Some((leader, replica)) = leader.and_then(|host| Some((host, self.replica(host)?)))
@@ -368,8 +370,8 @@ impl<E: Engine> Cluster<'_, E> {
         }
     }
 
-    /// Asks a node for a change. The member that leaves is asked itself, and for any other change
-    /// one that stays.
+    /// Asks a node for a change. A leaving member is asked itself. For any other change a member
+    /// that stays is asked.
     fn ask(&mut self, request: &MemberRequest) -> Option<Answer<bool>> {
         let going = |host: &HostId| self.changes.iter().any(|other| other.host == *host);
         // A spare may change nothing.
@@ -382,7 +384,7 @@ impl<E: Engine> Cluster<'_, E> {
         let inner = self.inner(at)?;
         let (host, operator) = (request.host, Arc::clone(&self.operator));
         let what = request.what;
-        // A machine that lost its power after it was admitted and before it had written that down
+        // A machine that lost its power after it was admitted and before it had stored its identity
         // needs another line.
         let refused = |with| self.refusal(host).is_some_and(|why| why.contains(with));
         if refused(USED_UP) {
@@ -425,7 +427,7 @@ pub(super) async fn remove(inner: &NodeHandle, id: u64) -> bool {
     inner.remove(request).await.is_ok()
 }
 
-/// Removes members of this name, which a machine was before it lost its disk.
+/// Removes members of this name. They are earlier identities of a machine that has lost its disk.
 async fn remove_named(inner: &NodeHandle, name: &str) {
     let view = inner.view().get();
     for row in view.members.values().filter(|row| row.name == name) {

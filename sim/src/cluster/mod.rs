@@ -5,8 +5,7 @@
 //!
 //! `service` runs a node on a machine. `members` does what an operator does to members. `intruding`
 //! lets liars and strangers in. `requests` asks one node, and `view` looks at all of them.
-//! `handles` has what a test does to a node or a link. `made` saves tests the time to compile a
-//! node.
+//! `handles` has what a test does to a node or a link.
 
 mod handles;
 mod intruding;
@@ -44,8 +43,8 @@ const CLIENT_PORT: u16 = 7000;
 /// How long a service waits before it starts its node again.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// While no fault has struck, a pause between two faults is at most this part of the time in which
-/// they may strike.
+/// Until a fault has struck, a pause between two faults is at most the planned duration divided by
+/// this.
 const HURRIED: u32 = 30;
 /// Until a fault has struck, a disturbance may last up to this many times its planned length.
 const PROLONGED: u32 = 4;
@@ -65,8 +64,8 @@ pub struct Cluster<'world, E: Engine> {
     changes: Vec<MemberRequest>,
     /// The members whose data was damaged. Each of them may have to be replaced.
     damaged: BTreeSet<u64>,
-    /// Since when nodes over suspect disks are unhealthy. Nothing before the heal, when other
-    /// faults may be the reason.
+    /// Since when each node over a suspect disk has been unhealthy. None before the heal, because
+    /// other faults may be the reason then.
     unhealthy: Option<BTreeMap<HostId, Duration>>,
     intruders: Intruders,
     timing: Timing,
@@ -75,8 +74,7 @@ pub struct Cluster<'world, E: Engine> {
 /// Makes a world with a cluster, waits until the cluster has formed, and gives it to `body`.
 ///
 /// # Panics
-/// When the cluster does not form within a minute of simulated time, or with what `body` panicked
-/// with.
+/// When the cluster does not form within a minute of simulated time, or when `body` panics.
 pub fn in_cluster<E: Engine, T: Send>(
     seed: Seed,
     options: Options,
@@ -248,7 +246,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     ///
     /// A fault may strike nothing. For example, a ring of three machines cuts no link, and there
     /// may be no connection to reset. If none of `marks` has struck in two thirds of the time, the
-    /// pauses between faults become short until one has, and there may be faults for
+    /// pauses between faults become short until one of them strikes, and the faults may go on for
     /// [`PROLONGED`] times as long. Without marks, any fault that the options name will do.
     pub fn run_faults(&mut self, plan: &mut Schedule, duration: Duration, marks: &[&str]) {
         let begun = self.world.now();
@@ -281,8 +279,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
         self.wait_until(deadline);
     }
 
-    /// Lets the cluster run until `condition` answers something, but no longer than `bound`.
-    /// Changes of the members go on meanwhile.
+    /// Lets the cluster run until `condition` returns a value, but no longer than `bound`. Changes
+    /// of the members go on meanwhile.
     pub fn until<T>(
         &mut self,
         bound: Duration,

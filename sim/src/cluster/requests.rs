@@ -50,7 +50,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// Transfers leadership from one node to another.
     ///
     /// # Errors
-    /// When the first does not lead, or the other may not.
+    /// When the first node does not lead, or the second cannot take over.
     pub fn transfer_leadership(&mut self, from: u16, to: u16) -> Result<(), Failure> {
         let heir = self
             .inner(HostId::new(to))
@@ -209,8 +209,8 @@ impl<E: Engine> Cluster<'_, E> {
         }
     }
 
-    /// A linearizable read through a node. Nothing if the key does not exist or the read was not
-    /// answered.
+    /// A linearizable read through a node. None if the key does not exist or the read got no
+    /// response.
     pub fn get(&mut self, number: u16, key: &str) -> Option<String> {
         let request = RangeRequest {
             key: key.to_owned().into(),

@@ -27,7 +27,7 @@ use crate::sync::guard;
 /// The state of a node that starts and has met no error yet.
 pub(super) const STARTING: &str = "begins";
 
-/// How long a join line is valid: no longer one is accepted.
+/// How long a join line is valid. This is the longest life that a node accepts.
 pub(super) const LINE_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The nodes of a cluster, by machine.
@@ -50,7 +50,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Tells a node to stop. Answers false if it is not up.
+    /// Tells a node to stop. Returns false if it is not up.
     pub(super) fn stop(&self, host: HostId) -> bool {
         let stop = self.stops.get(&host);
         stop.inspect(|stop| stop.notify_one()).is_some()
@@ -106,7 +106,7 @@ pub(super) async fn run_service(
     }
 }
 
-/// Waits until a node fails or is told to stop. Answers the error of a node that has failed.
+/// Waits until a node fails or is told to stop. Returns the error of a node that has failed.
 async fn failed_or_stopped(node: &mut Node, stop: &Notify) -> Option<NodeError> {
     let (mut failed, mut told) = (pin!(node.failed()), pin!(stop.notified()));
     poll_fn(|context| match failed.as_mut().poll(context) {
@@ -150,7 +150,7 @@ async fn start_node(
     Node::start(config, Beginning::Existing).await
 }
 
-/// Has the first node make the line with which all others join.
+/// Asks the first node to make the line with which all others join.
 async fn invite(node: &Node, operator: &SharedOperator) {
     while guard(operator).general.is_none() {
         match node.handle().invite(invitation(1_000, String::new())).await {

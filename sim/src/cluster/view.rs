@@ -16,8 +16,8 @@ use crate::liveness::{NodeStatus, NotYet, Presence, converged, states_equal};
 use crate::sync::guard;
 use crate::world::{SimulatedTime, World};
 
-/// The most tasks of a node at a time. Each takes memory, so that their number has to be bounded,
-/// whoever connects and whatever is sent.
+/// The most tasks of a node at a time. Each task takes memory, so their number has to be bounded,
+/// no matter who connects and what is sent.
 const MOST_TASKS: usize = 5_000;
 
 impl<E: Engine> Cluster<'_, E> {
@@ -31,8 +31,8 @@ impl<E: Engine> Cluster<'_, E> {
         self.nodes.iter().filter_map(of).collect()
     }
 
-    /// The node that believes to lead. If there are several, it is the one of the latest term,
-    /// because the others have not heard of it yet.
+    /// The node that believes it leads. If several do, this is the one of the latest term, which
+    /// the others have not heard of yet.
     #[must_use]
     pub fn leader(&self) -> Option<u16> {
         let leads = |host: &HostId| {
@@ -192,7 +192,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// Waits until the cluster has converged and a new write succeeds on every node.
     ///
     /// # Errors
-    /// With the first reason why it has not within `bound`.
+    /// Returns the first reason why the cluster has not converged within `bound`.
     pub fn converge(&mut self, bound: Duration) -> Result<(), NotYet> {
         let deadline = self.world.now() + bound;
         loop {

@@ -1,7 +1,7 @@
 //! An authenticated node that says what is not true.
 //!
-//! It has a real key and certificate, and makes every call that there is at the peers' port. Each
-//! is drawn from the seed, and most would destroy the cluster if a node carried them out.
+//! It has a real key and certificate, and makes every call of the peers' port. Each call is drawn
+//! from the seed, and most would destroy the cluster if a node carried them out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ use super::lies::{Lies, everything};
 use crate::engine::Engine;
 use crate::seed::Seed;
 
-/// How long a liar waits for an answer.
+/// How long a liar waits for a response.
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a liar goes on trying to join.
 const JOINS_WITHIN: Duration = Duration::from_secs(20);
@@ -105,7 +105,8 @@ impl Call {
         Self::Delete,
     ];
 
-    /// Whether a node may carry the call out for such a liar. This list is the harness's own.
+    /// Whether a node may carry the call out for such a liar. The harness keeps this list
+    /// independently of the node's.
     fn may_succeed(self, standing: Standing) -> bool {
         match standing {
             Standing::NoMember => false,
@@ -124,7 +125,8 @@ impl Call {
         }
     }
 
-    /// A spare may delete keys for its clients. Clients of the run would see that.
+    /// Whether such a liar makes this call. A spare makes no deletion: it may delete keys for its
+    /// clients, and the clients of the run would see that.
     fn is_told_by(self, standing: Standing) -> bool {
         self != Self::Delete || standing != Standing::Spare
     }
@@ -160,7 +162,7 @@ pub(crate) async fn lie<E: Engine>(
                 "node {to} carried out {call:?} for a liar, who is {standing:?}"
             );
             let code = answer.err().map_or(Code::Ok, |status| status.code());
-            // Otherwise the node may not have received it.
+            // With these two codes the node may not have received the lie.
             if !matches!(code, Code::Unavailable | Code::DeadlineExceeded) {
                 visit.count("lie-heard", format!("{call:?} {to} {code:?}"));
             }
@@ -289,7 +291,7 @@ async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Re
     }
 }
 
-/// Addresses of machines of this world, of other places, and some that are none.
+/// Addresses of machines of this world, of other places, and some invalid ones.
 fn addresses(lies: &mut Lies) -> Vec<String> {
     let count = lies.rng.random_range(0..6);
     let address = |_| match lies.rng.random_range(0..4) {
@@ -318,7 +320,7 @@ pub(super) fn speak_as(
     Ok(Arc::new(Peers::new(identity, tls, TIMEOUT / 2)))
 }
 
-/// Joins a cluster, and answers a way to speak to its members. No node is started.
+/// Joins a cluster, and returns a way to speak to its members. No node is started.
 pub(crate) async fn join_to_lie(
     config: &NodeConfig,
     line: JoinLine,

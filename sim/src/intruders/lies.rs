@@ -23,7 +23,7 @@ pub(super) struct Lies {
 }
 
 impl Lies {
-    /// A small number, or one at the end of what can be stored or sent.
+    /// A small number, or one near the limit of what can be stored or sent.
     pub(super) fn number(&mut self) -> u64 {
         let near = self.rng.random_range(0..3);
         match self.rng.random_range(0..6) {
@@ -40,7 +40,7 @@ impl Lies {
         bytes
     }
 
-    /// Mostly the right route, so that the message is looked at.
+    /// Mostly the right route, so that the node examines the message.
     pub(super) fn route(&mut self, to: NodeId) -> Option<Route> {
         let mut route = self.identity.route(to);
         match self.rng.random_range(0..20) {

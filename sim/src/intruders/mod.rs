@@ -1,8 +1,8 @@
-//! Machines at the nodes' ports that mean harm, or are broken.
+//! Hostile or broken machines at the nodes' ports.
 //!
 //! Intruders have their own machine in the network. Their actions are drawn from a seed, and end
-//! with the fault or with a heal. An intruder also checks its own answers: it panics if a node
-//! carries out what it should have refused, and the run reports that panic.
+//! with the fault or with a heal. An intruder also checks the responses that it gets: it panics if
+//! a node carries out what it should have refused, and the run reports that panic.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -32,7 +32,7 @@ use crate::machine::Machine;
 /// The machine of all intruders. Nodes have lower numbers.
 pub(crate) const INTRUDERS: HostId = HostId::new(201);
 
-/// How often an intruder that rests looks whether it has to go.
+/// How often a waiting intruder checks whether it has to leave.
 const LOOK: Duration = Duration::from_millis(200);
 
 /// The stay of an intruder.
@@ -87,7 +87,7 @@ impl<E: Engine> Visit<E> {
         }
     }
 
-    /// Counts a deed, and writes it to the trace.
+    /// Counts an action, and writes it to the trace.
     pub(crate) fn count(&self, deed: &'static str, detail: String) {
         self.machine.count(deed, detail, E::elapsed());
     }

@@ -52,9 +52,9 @@ enum Trick {
     HalfHandshake,
     /// Sends HTTP/2 frames that are not whole, or never end.
     HalfFrames,
-    /// Takes itself for a member, and shows no certificate.
+    /// Poses as a member, and shows no certificate.
     NoCertificate,
-    /// Takes itself for a voter, and shows a certificate of its own authority.
+    /// Poses as a voter, and shows a certificate of its own authority.
     ForeignCertificate,
 }
 

@@ -1,5 +1,6 @@
-//! An applied entry is on the disks of a majority, so that an answer to a client survives the loss
-//! of any minority. A copy that damage has destroyed still counts: the cluster may lose that many.
+//! An applied entry is on the disks of a majority, so that a response to a client survives the loss
+//! of any minority. A copy that damage has destroyed still counts, because such damage is the loss
+//! that a majority is there to survive.
 //!
 //! The check is made when an entry is applied for the first time, because later the voters of that
 //! time may be gone. It counts the last set of voters of the configuration as of the entry. The

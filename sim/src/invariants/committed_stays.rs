@@ -42,8 +42,8 @@ impl Invariant for CommittedStays {
 }
 
 impl CommittedStays {
-    /// Whether terms fall along the log at this entry. So a neighbour can show a wrong entry even
-    /// if its own index was reported only once.
+    /// Whether terms fall along the log at this entry. A neighbour can thus reveal a wrong entry
+    /// even if that entry's index was reported only once.
     fn falls(&self, index: u64, term: u64) -> bool {
         let higher_below = self
             .terms

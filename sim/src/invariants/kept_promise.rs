@@ -36,9 +36,9 @@ impl Invariant for KeptPromise {
                 });
             }
         }
-        // More than was promised may be there, because writes were in flight when the power went. A
-        // later term does not make up for a missing entry, since a truncation is reported before it
-        // is done.
+        // More than was promised may be there, because writes were in flight when the power failed.
+        // A later term does not make up for a missing entry, since a truncation is reported before
+        // it is done.
         let found = last.unwrap_or_default();
         if found < standing.last || found.1 < standing.last.1 {
             return Err(Violation::EntriesLost {

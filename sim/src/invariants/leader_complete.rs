@@ -1,5 +1,5 @@
 //! The log of a leader has every entry that was committed before. The cluster would overwrite a
-//! missing one everywhere.
+//! missing entry everywhere.
 
 use quorate::event::Event;
 

@@ -11,7 +11,7 @@ use quorate::event::Event;
 
 use super::{Invariant, Seen, Violation};
 
-/// The clock of a leader may be faster by one part in so many.
+/// The clock of a leader may be faster by one part in this many.
 const DRIFT: u32 = 100;
 
 /// For how many terms the beginning is remembered.
@@ -31,8 +31,8 @@ pub(super) struct LeaseLives {
 struct Grant {
     since: Duration,
     ttl: Duration,
-    /// The newest checkpoints, each with the term of the leader that counted. `None` is one that
-    /// was taken back.
+    /// The newest checkpoints, each with the term of the leader that counted. `None` is a
+    /// checkpoint that was taken back.
     checkpoints: BTreeMap<u64, Option<Duration>>,
 }
 

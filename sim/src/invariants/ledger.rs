@@ -192,9 +192,8 @@ impl Ledger {
         ledger
     }
 
-    /// The disk of a machine was replaced, so that nothing is expected of it any more. Its member
-    /// stays known until another log is opened there, because an operator has to remove that
-    /// member.
+    /// The disk of a machine was replaced, so nothing is expected of it any more. Its member stays
+    /// known until another log is opened there, because an operator has to remove that member.
     pub(super) fn forget(&mut self, host: HostId) {
         let standing = self.standing(host);
         self.destroy(&standing);
@@ -225,7 +224,7 @@ impl Ledger {
         self.excused.contains(&host)
     }
 
-    /// A process starts on a machine. The memory of the last one is gone.
+    /// A process starts on a machine. The memory of the previous process is gone.
     pub(super) fn begin(&mut self, host: HostId) {
         self.refused.retain(|(refusing, _)| *refusing != host);
     }

@@ -15,7 +15,7 @@ const KEPT: usize = 100_000;
 /// Checks that logs match.
 #[derive(Debug, Default)]
 pub(super) struct LogMatching {
-    /// The term of the entry before and a checksum, by index and term.
+    /// The term of the previous entry and a checksum, by index and term.
     entries: BTreeMap<(u64, u64), (u64, u32)>,
 }
 

@@ -88,7 +88,7 @@ pub trait Invariant: Send {
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation>;
 }
 
-/// How many indexes an invariant remembers that compares nodes. No node is further behind.
+/// How many indexes are remembered by an invariant that compares nodes. No node lags by more.
 const REMEMBERED: usize = 20_000;
 
 /// Forgets the lowest indexes, so that a long run does not fill the memory.
@@ -178,7 +178,7 @@ impl Witness {
         guard(&self.inner).ledger.begin(host);
     }
 
-    /// The disk of a machine was replaced, so that nothing is expected of it any more.
+    /// The disk of a machine was replaced, so nothing is expected of it any more.
     pub fn forget(&self, host: HostId) {
         guard(&self.inner).ledger.forget(host);
     }
@@ -300,7 +300,7 @@ pub(super) fn flushed(last: EntryId) -> Event {
     }
 }
 
-/// Hands events to one invariant, a second apart, and answers the first violation. This is for
+/// Hands events to one invariant, a second apart, and returns the first violation. This is for
 /// tests.
 #[cfg(test)]
 pub(super) fn tell(

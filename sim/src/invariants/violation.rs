@@ -152,7 +152,7 @@ pub enum Violation {
         entry: EntryId,
         /// The term of the entry before it, and the checksum that was first reported.
         first: (u64, u32),
-        /// The same of the other entry.
+        /// The same for the other entry.
         found: (u64, u32),
     },
     /// States differ after the same entries.

@@ -69,7 +69,7 @@ pub struct Samples<'a> {
 }
 
 impl Samples<'_> {
-    /// Adds a value. The labels tell it from the others.
+    /// Adds a value. The labels distinguish it from the other values.
     pub fn add(&mut self, labels: &[(&str, &str)], value: impl Display) {
         let (name, labels) = (self.name, braced(labels, None));
         self.page.line(format_args!("{name}{labels} {value}"));
@@ -95,7 +95,7 @@ impl Samples<'_> {
     }
 }
 
-/// Labels as they stand behind a name, with the bound of a bucket at the end.
+/// Formats labels as they follow a metric's name, with the bound of a bucket at the end.
 fn braced(labels: &[(&str, &str)], bound: Option<&str>) -> String {
     let bound = bound.map(|bound| ("le", bound));
     let pairs: Vec<String> = labels

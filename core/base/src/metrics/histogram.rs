@@ -76,7 +76,7 @@ impl Histogram {
         Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }
 
-    /// For each bound how many durations were no longer, and then how many there were at all.
+    /// For each bound the number of durations up to that bound, followed by the total number.
     pub(super) fn cumulative(&self) -> impl Iterator<Item = (Option<Duration>, u64)> {
         let bounds = self.bounds.iter().copied().map(Some);
         let bounds = bounds.chain(std::iter::once(None));

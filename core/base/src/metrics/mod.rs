@@ -1,6 +1,6 @@
 //! A node's metrics and their encoding in the Prometheus text format.
 //!
-//! Counting is one atomic addition: no lock, no allocation and no clock. Whoever measures a
+//! Counting is one atomic addition: no lock, no allocation and no clock. The code that measures a
 //! duration takes the time from the runtime. Each node has its own counters, because a simulation
 //! runs several nodes in one process.
 //!

@@ -28,7 +28,7 @@ pub enum Shape {
     BidiStream,
 }
 
-/// A message. Without `Debug`, because messages may contain each other without end.
+/// A message type. It has no `Debug`, because message types may be recursive.
 pub struct MessageType {
     /// Its fields, by number.
     pub fields: &'static [Field],
@@ -36,21 +36,22 @@ pub struct MessageType {
 
 /// A field of a message.
 pub struct Field {
-    /// The number that stands for it.
+    /// The field's number.
     pub number: u32,
     /// Its name in the protobuf file.
     pub name: &'static str,
     /// Its other name in JSON.
     pub json_name: &'static str,
-    /// The name of the choice that it belongs to: a message has one of its fields at most.
+    /// The name of the `oneof` that the field belongs to. A message has at most one field of a
+    /// `oneof`.
     pub choice: Option<&'static str>,
     /// Whether it may have several values.
     pub is_repeated: bool,
-    /// What a value is.
+    /// The type of a field's values.
     pub kind: Kind,
 }
 
-/// What a value is.
+/// The type of a field's values.
 #[derive(Clone, Copy)]
 pub enum Kind {
     /// Yes or no.
@@ -74,7 +75,7 @@ pub enum Kind {
 include!("../../../proto/generated/schema.rs");
 
 impl Method {
-    /// The place in [`METHODS`] of the method with this path.
+    /// The index in [`METHODS`] of the method with this path.
     #[must_use]
     pub fn find(path: &str) -> Option<usize> {
         METHODS

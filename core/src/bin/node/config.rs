@@ -290,7 +290,7 @@ impl Errors {
         );
     }
 
-    /// The keys of JSON Web Tokens, if the users' tokens are such.
+    /// The keys of JSON Web Tokens, if user tokens are configured as JWTs.
     fn jwt(&mut self, typed: &str) -> Option<Arc<Jwt>> {
         match auth_token::parse(typed) {
             Ok(jwt) => jwt.map(Arc::new),

@@ -16,7 +16,7 @@ pub(crate) enum Exit {
     /// The data directory is unusable: empty, foreign, damaged, written by a newer version, or
     /// without its log.
     DataDirectory = 3,
-    /// No node answers at the given addresses. Trying again later may help.
+    /// No node responds at the given addresses. Trying again later may help.
     Unreachable = 4,
     /// Another process uses the data directory or one of the addresses.
     InUse = 5,

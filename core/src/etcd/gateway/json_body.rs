@@ -23,7 +23,7 @@ pub(super) struct Objects {
     body: RequestBody,
     kind: &'static MessageType,
     is_stream: bool,
-    /// Bytes of which no message was made yet, and their share of the memory.
+    /// Bytes that are not yet converted to a message, and their share of the memory budget.
     arrived: BytesMut,
     share: Option<OwnedSemaphorePermit>,
     room: Arc<Semaphore>,
@@ -67,7 +67,7 @@ impl Objects {
                 return Ok(Some(self.framed(&message)));
             }
             if self.scanner.depth == 0 {
-                // White space, which may stand between two objects for long.
+                // Only white space has arrived. It may last for a long time between two objects.
                 self.forget();
             }
             if self.has_ended {
@@ -91,7 +91,8 @@ impl Objects {
         }
     }
 
-    /// The next bytes. An object may begin whenever its client likes, and then has to end in time.
+    /// Reads the next bytes. An object may begin at any time, but must then be complete within the
+    /// receive timeout.
     async fn next_part(&mut self) -> Result<Option<Bytes>, Status> {
         let frame = if self.arrived.is_empty() {
             self.due = None;
@@ -118,7 +119,7 @@ impl Objects {
         framed.freeze()
     }
 
-    /// Keeps bytes that have arrived. Overload is answered at once.
+    /// Keeps bytes that have arrived. Under overload it fails at once.
     fn keep(&mut self, data: &Bytes) -> Result<(), Status> {
         let length = self.arrived.len() + data.len();
         if length > OBJECT_BYTES {
@@ -137,8 +138,8 @@ impl Objects {
         Ok(())
     }
 
-    /// Reads the rest of a refused request and keeps none of it: HTTP/1.1 clients read the answer
-    /// only when all is sent. Whoever waits for the message limits the time.
+    /// Reads the rest of a refused request and keeps none of it: HTTP/1.1 clients read the response
+    /// only when all is sent. The caller that waits for the message sets the timeout.
     async fn discard(&mut self) {
         self.forget();
         while !self.is_stream && matches!(self.body.frame().await, Some(Ok(_))) {}
@@ -172,7 +173,8 @@ struct Scanner {
 }
 
 impl Scanner {
-    /// The length of the first object, if all of it is there. The next call begins behind it.
+    /// The length of the first object, if all of it is there. The next call begins after that
+    /// object.
     fn find_end(&mut self, text: &[u8]) -> Result<Option<usize>, Status> {
         for (place, byte) in text.iter().enumerate().skip(self.seen) {
             match byte {
@@ -208,7 +210,7 @@ mod tests {
     use crate::proto::schema::METHODS;
 
     /// The objects of a watch whose client sends each part a minute after the one before, and then
-    /// nothing any more.
+    /// stays silent.
     fn sent_slowly(parts: &'static [&'static str]) -> Objects {
         let frames = futures_util::stream::unfold(parts.iter(), async |mut parts| {
             runtime::sleep(Duration::from_secs(60)).await;

@@ -1,7 +1,7 @@
 //! The JSON gateway: the etcd API for everyone who speaks HTTP and no gRPC.
 //!
-//! A request becomes a gRPC request and goes the way of all others, so limits, authorization and
-//! errors are the same. The response becomes JSON again. Both conversions follow the tables of
+//! A request becomes a gRPC request and takes the same path as all others, so limits, authorization
+//! and errors are the same. The response becomes JSON again. Both conversions follow the tables of
 //! [`schema`](crate::proto::schema) and work on the encoded message, so no message needs code of
 //! its own.
 //!
@@ -34,7 +34,7 @@ use crate::transport::{Body, FORWARDED_USER, Request, RequestBody};
 use json_body::Objects;
 use to_json::JsonText;
 
-/// The most bytes of JSON in reception, over all requests.
+/// The most bytes of JSON that are being received, over all requests.
 const JSON_BYTES: usize = 32 << 20;
 
 /// Headers with this prefix are those of the gRPC call, without the prefix.
@@ -117,7 +117,7 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
         text: None,
         has_ended: false,
     };
-    // An error in place of the first message decides about the HTTP status.
+    // An error in place of the first message determines the HTTP status.
     let first = match refused {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => texts.next_text().await,
@@ -147,7 +147,7 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
 
 /// The response to a request that failed.
 pub(super) fn refuse(status: &Status) -> Response<Body> {
-    // `error` is what etcd 3.5 and older clients read, the other two are those of later versions.
+    // etcd 3.5 and older clients read `error`. Later versions read the other two fields.
     let content = json!({
         "error": status.message(),
         "code": status.code() as i32,
@@ -193,8 +193,7 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
-/// The messages of a response as JSON, in pieces: a large message never stands in memory a second
-/// time.
+/// The messages of a response as JSON, in pieces, so that a large message is never in memory twice.
 struct Texts {
     body: Body,
     method: &'static Method,
@@ -253,8 +252,8 @@ impl Texts {
         self.arrived = Some(arrived).filter(|rest| !rest.is_empty());
     }
 
-    /// Like [`Self::next_text`]. An error between two messages becomes the last line. One inside a
-    /// message breaks the response off.
+    /// Like [`Self::next_text`]. An error between two messages becomes the last line. An error
+    /// inside a message aborts the response.
     async fn next_or_end(&mut self) -> Result<Option<Bytes>, Status> {
         match self.next_text().await {
             Err(status) if self.text.is_none() => {

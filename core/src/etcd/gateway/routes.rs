@@ -98,7 +98,7 @@ mod tests {
             assert_eq!(grpc_path(&format!("/v3/{route}")), Some(*method));
             assert!(Method::find(method).is_some(), "{method}");
         }
-        // gRPC's own services have no gateway, nor has the newest way to read a range.
+        // gRPC's own services have no gateway, and neither has `RangeStream`.
         let has_none = |path: &str| path.starts_with("/grpc.") || path.ends_with("/RangeStream");
         for method in METHODS.iter().filter(|method| !has_none(method.path)) {
             let mut routes = ROUTES.iter();

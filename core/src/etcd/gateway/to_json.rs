@@ -1,7 +1,7 @@
 //! An encoded message as a JSON object, in pieces.
 //!
 //! As in etcd, fields have their names from the protobuf file, bytes are base64, numbers of 64 bits
-//! are strings, and what is zero is left out. The encoded message leaves that out already.
+//! are strings, and fields that are zero are left out. The encoded message already omits them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::proto::schema::{Field, Kind, MessageType};
 
-/// A piece is cut when it has this size. One large value makes a larger one.
+/// A piece is cut when it has this size. One large value makes a larger piece.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// Converts a message to JSON piece by piece.
@@ -22,7 +22,7 @@ pub(super) struct JsonText {
     missing: usize,
     /// Where the next field begins.
     at: usize,
-    /// The message and those in it whose end is not written, the outermost first.
+    /// The message and its nested messages whose end is not yet written, the outermost first.
     open: Vec<Open>,
     /// The text before the first piece.
     before: String,
@@ -49,7 +49,7 @@ impl Open {
         }
     }
 
-    /// Writes what stands before a value.
+    /// Writes the text that precedes a value.
     fn begin_value(&mut self, field: &Field, text: &mut String) {
         if self.list == Some(field.number) {
             return text.push(',');
@@ -75,8 +75,8 @@ impl Open {
 }
 
 impl JsonText {
-    /// Takes the first message from `framed`, or its beginning. The text stands between `before`
-    /// and `behind`.
+    /// Takes the first message from `framed`, or its beginning. The JSON text is written between
+    /// `before` and `behind`.
     pub(super) fn new(
         framed: &mut Bytes,
         kind: &'static MessageType,
@@ -138,7 +138,7 @@ impl JsonText {
             }
         }
         if self.needs_part() {
-            // The next part may wait for the memory of this one.
+            // Releases this part, because the next part may be waiting for its memory.
             self.go_on_with(Bytes::new());
         }
         Ok(text.into())
@@ -188,7 +188,7 @@ impl JsonText {
                 let value = String::from_utf8_lossy(value);
                 text.push_str(&serde_json::Value::from(value).to_string());
             }
-            // A list of numbers may stand in one field.
+            // A packed list of numbers is one field.
             scalar => {
                 let mut values = value;
                 while values.has_remaining() {

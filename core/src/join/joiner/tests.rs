@@ -15,8 +15,8 @@ fn authority(seed: u8) -> Authority {
     Authority::create(CLUSTER, key, serial, NOW).unwrap()
 }
 
-/// Joins with a line that pins the CA of seed 1, up to an answer with a certificate of
-/// `signer`, which `relay` may change.
+/// Joins with a line that pins the CA of seed 1, up to a response with a certificate of `signer`,
+/// which `relay` may change.
 fn join(signer: &Authority, view: &MemberView, relay: impl FnOnce(&mut Admitted)) -> Vec<Effect> {
     let line = JoinLine {
         addresses: vec![Address::parse("a:1").unwrap()],

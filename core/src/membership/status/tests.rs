@@ -239,7 +239,7 @@ fn the_schema_describes_every_field() {
     let value = serde_json::to_value(&status).unwrap();
     matches(&schema, &value, "status");
     let all = schema["properties"].as_object().unwrap().len();
-    // All but the reason of a node that reaches no leader.
+    // The schema has one more field: the reason that a node gives when it reaches no leader.
     assert_eq!(value.as_object().unwrap().len() + 1, all);
 }
 

@@ -30,21 +30,21 @@ use crate::state::{
     TimeLeft, Total, alarms,
 };
 
-/// Number of clients that may read much at the same time. The others wait for their turn.
+/// The most clients that run long reads at the same time. The others wait for their turn.
 pub const CLIENT_SCANS: usize = 4;
 
 /// Number of passwords that are hashed at the same time. Each takes a whole core for about 50 ms.
 const HASHES: usize = 2;
 
-/// Answers the etcd services from this node's replica.
+/// Serves the etcd services from this node's replica.
 pub(crate) struct EtcdBackend {
     replica: Arc<Replica>,
-    /// One permit for each client that reads much. The remaining threads are for the log, for
+    /// One permit for each client that runs a long read. The remaining threads are for the log, for
     /// snapshots and for reports.
     scans: Arc<Semaphore>,
     hashes: Arc<Semaphore>,
     tokens: UserTokens,
-    /// If there is one, only its tokens are valid.
+    /// The keys of JSON Web Tokens. If they are configured, no other user tokens are valid.
     jwt: Option<Arc<Jwt>>,
     leases: Arc<LeaseKeeper>,
     changes: Arc<MemberChanges>,
@@ -84,7 +84,7 @@ impl EtcdBackend {
         in_turn::<T>(&self.scans, read).await
     }
 
-    /// Answers a short read from the state's open transaction, if there is one.
+    /// Serves a short read from the state's open transaction, if there is one.
     async fn range_held(
         &self,
         request: &RangeRequest,
@@ -98,7 +98,8 @@ impl EtcdBackend {
             let read = move |state: &mut State| state.range_held(&request, total);
             return transaction.run_brief(read).await;
         }
-        // The next batch waits for the reads before it, so there may be only a few.
+        // The next batch waits for the reads that are queued before it, so only a few may be
+        // queued.
         let permit = Arc::clone(&self.scans).acquire_owned().await;
         let read = move |state: &mut State| {
             let _permit = permit;
@@ -131,7 +132,8 @@ async fn in_turn<T: Send + 'static>(
     let permit = Arc::clone(permits).acquire_owned().await;
     runtime::blocking(move || {
         let answer = job();
-        // Not earlier: a job goes on when its client has gone away.
+        // The permit is released only here, because a job keeps running after its client has gone
+        // away.
         drop(permit);
         answer
     })
@@ -203,7 +205,7 @@ impl Backend for EtcdBackend {
         let readers = self.noted(self.replica.serving_readers().await)?;
         let readers = readers.ok_or_else(closed)?;
         let answer = if request.range_end.is_empty() {
-            // A few microseconds: less than what it costs to hand it to another thread.
+            // This read takes a few microseconds, less than a hand-over to another thread.
             readers.with(|reader| reader.range_with(&request, total))
         } else {
             self.scan(move || readers.with(|reader| reader.range_with(&request, total)))
@@ -347,7 +349,7 @@ impl Backend for EtcdBackend {
         let member = members.iter().find(|member| member.id == id.0);
         let member = member.ok_or(EtcdError::MemberNotFound)?;
         let request = RemoveNodeRequest {
-            // Another member may have the id of this one as its name. Names are looked up first.
+            // Another member's name may equal this member's id. Names are looked up first.
             node: if member.name.is_empty() {
                 id.to_string()
             } else {

@@ -2,7 +2,7 @@
 //!
 //! HTTP/2 limits the streams of a connection and queues further ones. Behind a thousand watches a
 //! request would wait for ever. So a spare opens a further connection when the others are full, and
-//! refuses a request when all of them are.
+//! refuses a request when all connections are full.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Counts the time of the leases while this node leads, and revokes those that expire.
 //!
 //! A new leader starts every lease with its full time to live, or with what a checkpoint in the log
-//! says ([`LeaseClock`]), so none expires early. A renewal is answered after the leader has
-//! confirmed its quorum. The command that revokes a lease names the term in which it expired. It
-//! does nothing in a later term, because the next leader has started the lease again.
+//! says ([`LeaseClock`]), so none expires early. A renewal gets its response after the leader has
+//! confirmed its quorum. The command that revokes a lease names the term in which it expired. The
+//! command does nothing in a later term, because the next leader has started the lease again.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,16 +32,16 @@ const REVOKED_TOGETHER: usize = 100;
 /// Leases with a checkpoint in the same command.
 const WRITTEN_TOGETHER: usize = 1_000;
 
-/// The longest backoff before something that failed is tried again. The state machine refuses
-/// revocations for as long as an operator needs to end the alarm `CORRUPT`.
+/// The longest backoff before a failed command is retried. The state machine refuses revocations
+/// for as long as an operator needs to end the alarm `CORRUPT`.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The leases as the leader sees them.
 pub(crate) struct LeaseKeeper {
     replica: Arc<Replica>,
     leading: Mutex<Option<Leading>>,
-    /// Held by whoever writes checkpoints, and shared by renewals that take one back. So the log
-    /// has them in the order in which the clock has seen them.
+    /// Held exclusively while checkpoints are written, and shared by renewals that take a
+    /// checkpoint back. The log thus has these commands in the order in which the clock saw them.
     checkpoints: RwLock<()>,
     unseen_leader: UnseenLeader,
 }
@@ -65,7 +65,8 @@ struct Leading {
 }
 
 impl Leading {
-    /// Applies the changes since the last call. Returns `false` if some of them are forgotten.
+    /// Applies the changes since the last call. Returns `false` if the feed has already dropped
+    /// some of them.
     fn catch_up(&mut self, now: Instant) -> bool {
         let Some(changes) = self.feed.lease_changes(self.next_change) else {
             return false;
@@ -117,7 +118,8 @@ impl LeaseKeeper {
             let Some(started) = self.start(term).await? else {
                 return Ok(None);
             };
-            // If somebody else was quicker, that clock may have renewed a lease already.
+            // If another task has started a clock first, that clock is kept: it may have renewed a
+            // lease already.
             self.leading().get_or_insert(started);
         }
     }
@@ -127,10 +129,11 @@ impl LeaseKeeper {
         let Some(feed) = self.replica.feed() else {
             return Ok(None);
         };
-        // Taken first: a change that the state already has is applied to the clock once more, which
-        // does nothing.
+        // The position in the feed is taken before the state is read. A change that the state
+        // already has is then applied to the clock once more, which does nothing.
         let next_change = feed.next_lease_change();
-        // Earlier leaders may have taken checkpoints back. The state has to know all of that.
+        // Earlier leaders may have taken checkpoints back. The state must have applied all of those
+        // commands.
         self.confirm().await?;
         self.replica.wait_until_readable().await;
         let readers = self.replica.serving_readers().await;
@@ -185,8 +188,8 @@ impl LeaseKeeper {
             });
             match renewed.await?.ok_or(EtcdError::LeaderChanged)? {
                 (Renewal::Unknown, _) => return Ok(None),
-                // The log decides whether the lease ends. A client that hears that it is gone must
-                // not see its keys any more.
+                // The log decides whether the lease ends. A client that hears that the lease is
+                // gone must not see the lease's keys any more.
                 (Renewal::Ending, _) => {
                     let changed = feed.wakeups().changed().await;
                     changed.map_err(|_closed| EtcdError::Stopped)?;
@@ -207,8 +210,8 @@ impl LeaseKeeper {
         }
     }
 
-    /// Tells the next leader that a lease was renewed after its checkpoint. Before that the client
-    /// must not rely on the renewal.
+    /// Tells the next leader that a lease was renewed after its checkpoint. Until this is
+    /// committed, the client must not rely on the renewal.
     async fn take_checkpoint_back(&self, id: LeaseId, term: u64) -> Result<(), EtcdError> {
         let _order = self.checkpoints.read().await;
         let full = LeaseTimeLeft {
@@ -309,7 +312,7 @@ impl LeaseKeeper {
         }))
     }
 
-    /// Looks after the leases for as long as the node runs.
+    /// Expires and checkpoints the leases for as long as the node runs.
     pub(crate) async fn run(&self) {
         let shortest_backoff = self.replica.timing().heartbeat() * 4;
         let mut backoff = shortest_backoff;
@@ -318,11 +321,12 @@ impl LeaseKeeper {
                 runtime::sleep(shortest_backoff).await;
                 continue;
             };
-            // Ends with the instance of Raft.
+            // This loop ends with the Raft instance.
             loop {
                 let next = self.look().await;
                 if next.is_err() {
-                    // Not woken by changes: a command that the state machine refuses is one.
+                    // Changes do not end this backoff, because a command that the state machine
+                    // refuses counts as a change too.
                     runtime::sleep(backoff).await;
                     backoff = (backoff * 2).min(LONGEST_BACKOFF);
                 } else {
@@ -373,11 +377,11 @@ impl LeaseKeeper {
         let revoked = join_all(expired.into_iter().map(revoke)).await;
         let is_revoked = |answer: &_| matches!(answer, Ok(Response::LeaseRevoke(_)));
         if !revoked.iter().all(is_revoked) {
-            // Repeated after a backoff.
+            // The caller retries after a backoff.
             return Err(EtcdError::Timeout);
         }
         self.checkpoint().await?;
-        // There may be more than were revoked together.
+        // More leases may have expired than one round revokes.
         Ok(Some(runtime::now()))
     }
 

@@ -50,7 +50,7 @@ impl NodeMetrics {
             // Raft keeps the leader of its last term, however long that one has been silent.
             replica.leader().is_some() && *self.has_leader.borrow()
         } else {
-            // A spare hears nothing of Raft, so it asks.
+            // A spare hears nothing of Raft, so it asks the leader.
             self.status.status().await.is_ok()
         };
         let name = "etcd_server_has_leader";

@@ -62,11 +62,11 @@ fn number_behind(text: &str, name: &str) -> Option<u64> {
     rest.split_whitespace().next()?.parse().ok()
 }
 
-/// The fields of `/proc/self/stat` behind the name of the program.
+/// The fields of `/proc/self/stat` after the name of the program.
 struct Stat<'a>(Vec<&'a str>);
 
 impl<'a> Stat<'a> {
-    /// The name stands in parentheses and may itself have spaces and parentheses.
+    /// The program's name is in parentheses and may itself have spaces and parentheses.
     fn parse(text: &'a str) -> Option<Self> {
         let (_name, fields) = text.rsplit_once(')')?;
         Some(Self(fields.split_whitespace().collect()))

@@ -1,13 +1,13 @@
 //! Tokens of users who have shown their password.
 //!
 //! A token says who its owner is, and at which auth revision the password was right. The node that
-//! checked the password signs it with the key of its own certificate. So every node can verify it,
-//! nothing has to be replicated, and no secret is stored.
+//! checked the password signs the token with the key of its own certificate. So every node can
+//! verify the token, nothing has to be replicated, and no secret is stored.
 //!
 //! As in etcd, a token lives for [`LIFE`], and longer on a node where it is used again within that
 //! time. A node remembers the tokens that it has seen, so it verifies each signature once. A node
-//! that sees a token for the first time has only the signer's clock to go by. Unlike etcd, it
-//! accepts a token that is older by up to [`clock_skew::LIMIT`].
+//! that sees a token for the first time has only the signer's clock to go by. Unlike etcd, such a
+//! node accepts a token that is older by up to [`clock_skew::LIMIT`].
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -26,10 +26,10 @@ use crate::runtime::{self, Instant, WallTime};
 use crate::tls::peer::stored_hash;
 use crate::tls::{PrivateKey, PublicKey};
 
-/// How long a token is valid that nobody uses, as in etcd.
+/// How long an unused token stays valid, as in etcd.
 const LIFE: Duration = Duration::from_secs(300);
 
-/// The most tokens that a node remembers. One more displaces the one that was not used for longest.
+/// The most tokens that a node remembers. A further token evicts the least recently used one.
 const REMEMBERED: usize = 10_000;
 
 /// The prefix of the signed bytes, so that no other signature of a node is valid for a token.
@@ -90,7 +90,8 @@ fn signed(cluster: ClusterId, statement: &[u8]) -> Vec<u8> {
     [LABEL, &cluster.0.to_be_bytes(), statement].concat()
 }
 
-/// Whether a member with this key may say who a user is: one that holds the data anyway.
+/// Whether the member with this key may sign user tokens. Only members that hold the data may,
+/// because they can read everything anyway.
 fn may_sign(view: &MemberView, key_hash: &Bytes) -> bool {
     let mut members = view.members.values();
     members.any(|row| {

@@ -15,7 +15,7 @@ use crate::state::{Reader, StateError, alarms};
 
 /// How often a node looks at the size of its database.
 const ROUND: Duration = Duration::from_secs(1);
-/// The same when less than a tenth of the quota is left.
+/// The interval when less than a tenth of the quota is left.
 const SCARCE_ROUND: Duration = Duration::from_millis(100);
 
 /// Watches the size of the database.
@@ -25,7 +25,7 @@ pub(crate) struct QuotaGuard {
     pub(crate) quota: u64,
 }
 
-/// The database as a look has found it.
+/// The result of one check of the database.
 struct Found {
     bytes: u64,
     /// Whether this node has raised the alarm already.
@@ -75,7 +75,7 @@ impl QuotaGuard {
         runtime::blocking(move || readers.with(look)).await
     }
 
-    /// Raises the alarm. `None` if nobody took it; this is tried again.
+    /// Raises the alarm. Returns `None` if the command failed; the caller then retries.
     async fn raise(&self) -> Option<()> {
         let alarm = AlarmRequest {
             action: AlarmAction::Activate.into(),

@@ -14,9 +14,9 @@ use crate::runtime::{self, Instant, watch};
 /// Number of election timeouts without a message after which a leader counts as lost, as in etcd.
 const LEADER_MISSES: u32 = 3;
 
-/// A leader whose disk finishes no write for so long transfers leadership. It answers a write only
-/// after its own disk has the entry, and controllers of Kubernetes lose their leases after ten
-/// seconds without one.
+/// A leader whose disk finishes no write for this long transfers leadership. A leader responds to a
+/// write only after its own disk has the entry, and controllers of Kubernetes lose their leases
+/// after ten seconds without a write.
 const DISK_STALLED: Duration = Duration::from_secs(2);
 
 /// Why Raft is started again on a disk that has become slow.
@@ -34,7 +34,7 @@ pub(crate) struct RaftKeeper {
 }
 
 impl RaftKeeper {
-    /// Ends when a peer remembers more than this node holds, and when the log holds an entry that
+    /// Runs until a peer remembers more than this node holds, or until the log holds an entry that
     /// this version does not know.
     pub(crate) async fn run(self) -> StartError {
         match self.keep_running().await {
@@ -91,7 +91,7 @@ impl RaftKeeper {
     /// Transfers leadership if this node leads and its disk stalls.
     async fn leave_stalled_disk(&self) {
         let (replica, leadership) = (&self.replica, self.replica.leadership());
-        // On disks that are slow as a rule, the next leader would be no better.
+        // On disks that are always slow, the next leader would be no better.
         let limit = DISK_STALLED.max(replica.last_sync() * 4);
         let is_stalled = || replica.stalled_for() >= limit;
         if !leadership.is_here() || !is_stalled() || !leadership.is_dispensable() {

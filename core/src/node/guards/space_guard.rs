@@ -17,14 +17,14 @@ use crate::storage::free_pages::Shrink;
 
 /// How often a node looks at its disk.
 const ROUND: Duration = Duration::from_secs(1);
-/// The same while the disk has little more room than the node keeps free: a fast disk takes
+/// The interval while the disk has little more room than the node keeps free. A fast disk fills
 /// hundreds of MB in a second.
 const SCARCE_ROUND: Duration = Duration::from_millis(100);
 
-/// Steps towards smaller files that a node with a full disk takes in a second.
+/// The most steps of shrinking its files that a node with a full disk takes in a second.
 const SHRINK_STEPS: usize = 16;
-/// Disk that such a step may take. A database that needs more waits for the operator's
-/// `Defragment`.
+/// The most disk space that a shrinking step may take. A database that needs more waits for the
+/// operator's `Defragment`.
 const SHRINK_BYTES: u64 = 64 << 20;
 
 /// Watches the free space of the disk. The node takes writes again when there is room.
@@ -121,8 +121,8 @@ impl SpaceGuard {
     }
 
     /// Hands leadership to a voter with room, since a leader that takes no writes keeps the whole
-    /// cluster from writing. Tried again for as long as this node leads: it may be elected with a
-    /// full disk, and a voter that could take over may come later.
+    /// cluster from writing. The guard retries for as long as this node leads: a node may be
+    /// elected with a full disk, and a suitable voter may appear later.
     async fn transfer_leadership(&self) {
         let replica = &self.replica;
         let limit = replica.timing().election().1;

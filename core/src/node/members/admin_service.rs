@@ -1,4 +1,4 @@
-//! The calls of an operator, over a node.
+//! The service for an operator's calls to a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::proto::join::RoleWanted;
 use crate::proto::store::{AuthDisable, Token, command::Body};
 use crate::raft::proposer::ProposeError;
 
-/// More nodes than a cluster has.
+/// The most uses of a token. This is more nodes than a cluster has.
 const MOST_USES: u32 = 1_000;
 
 /// Serves an operator.
@@ -137,7 +137,8 @@ impl Admin for AdminService {
         }))
     }
 
-    /// Whoever may open the admin socket may read the database, so no password is asked for.
+    /// A caller that may open the admin socket may also read the database, so no password is
+    /// required.
     async fn disable_auth(
         &self,
         _request: Request<DisableAuthRequest>,

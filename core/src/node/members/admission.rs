@@ -42,7 +42,7 @@ pub enum InviteError {
     /// This machine's clock is far from those of the other members.
     #[error("this machine's clock is {0} the other members': set the one that is wrong first")]
     Clock(Gap),
-    /// The cluster could not be asked, or did not answer in time.
+    /// The cluster could not be asked, or did not respond in time.
     #[error(transparent)]
     Proposal(#[from] ProposeError),
     /// The cluster refused.
@@ -65,7 +65,7 @@ pub(crate) struct Admission {
     leader: Arc<LeaderCall>,
     signing_key: Arc<SigningKey>,
     status: Arc<StatusBoard>,
-    /// By which tokens expire.
+    /// The members' time, by which tokens expire.
     clocks: Arc<MemberClocks>,
 }
 
@@ -90,8 +90,8 @@ impl Admission {
     /// the other half.
     ///
     /// # Errors
-    /// When this machine's clock is wrong, the cluster does not take the token, or no line can be
-    /// made of what is known.
+    /// When this machine's clock is wrong, the cluster does not take the token, or the member view
+    /// is not enough to make a join line.
     pub(crate) async fn invite(
         &self,
         invitation: Invitation,
@@ -133,7 +133,7 @@ impl Admission {
     /// Revokes a token.
     ///
     /// # Errors
-    /// When there is none of this id, or the cluster does not answer.
+    /// When there is none of this id, or the cluster does not respond.
     pub(crate) async fn revoke(&self, id: TokenId) -> Result<(), InviteError> {
         let revoke = TokenRevoke {
             id: id.0.to_vec().into(),
@@ -153,8 +153,8 @@ impl Admission {
         }
     }
 
-    /// A line with all addresses of this node first, since its reader probably sits at this
-    /// machine, then those of the other members that hold data. A newcomer does not depend on
+    /// Makes a join line. It lists this node's addresses first, because the operator probably works
+    /// on this machine. The other members that hold data follow. A newcomer does not depend on
     /// spares.
     fn line(&self, token: Token) -> Result<JoinLine, InviteError> {
         let view = self.node.members.newest_view();
@@ -181,8 +181,8 @@ impl Admission {
     }
 
     /// Waits until the cluster's first command is applied. Otherwise a newcomer would be the only
-    /// member in the table; the first node would find the table filled and never write itself down,
-    /// and only the newcomer would ever vote.
+    /// member in the table. The first node would then find the table filled and never add its own
+    /// row, and only the newcomer would ever vote.
     async fn wait_for_first_command(&self) -> bool {
         let timing = self.node.replica.timing();
         let deadline = runtime::now() + timing.request_timeout();
@@ -196,10 +196,10 @@ impl Admission {
     }
 }
 
-/// Brings a command about the cluster into the log and waits until it is applied.
+/// Appends a command about the cluster to the log and waits until it is applied.
 ///
 /// # Errors
-/// When the cluster rejects it, or does not answer in time.
+/// When the cluster rejects it, or does not respond in time.
 pub(crate) async fn propose(replica: &Replica, body: Body) -> Result<SystemResponse, InviteError> {
     match replica.command(body).await? {
         Response::Rejected(rejection) => Err(InviteError::Rejected(rejection)),
@@ -215,7 +215,7 @@ impl Host for Admission {
         // a node that asks again would be refused for its own admission.
         let tokens = self.tokens();
         let highest = self.node.members.read();
-        // A state that cannot be read must not pass for one without the token.
+        // An unreadable state must not be mistaken for a state without the token.
         let leads = leads && tokens.is_ok() && highest.is_ok();
         let (tokens, highest) = (tokens.unwrap_or_default(), highest.unwrap_or_default());
         let now = if leads {

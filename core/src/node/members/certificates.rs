@@ -96,7 +96,7 @@ impl Certificates {
         }
     }
 
-    /// The same with the key that is here.
+    /// Issues a certificate for a client with this node's copy of the signing key.
     pub(crate) fn issue_for_client_here(
         &self,
         request: &ClientCertificateRequest,
@@ -137,8 +137,8 @@ impl Certificates {
         }
     }
 
-    /// Renews this node's certificate when a third of its life is left, or when it still lets a
-    /// demoted voter vote.
+    /// Renews this node's certificate when a third of its life is left, or when this node was
+    /// demoted and its certificate still lets it vote.
     pub(crate) async fn renew_if_due(&self) {
         let tls = self.replica.peers().tls();
         let is_demoted =

@@ -23,7 +23,7 @@ use crate::runtime;
 /// first.
 const REMOVAL: Duration = Duration::from_secs(40);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// A failure domain or an address that is longer is a mistake.
+/// The longest failure domain or address in bytes. A longer one is a mistake.
 const LONGEST: usize = 255;
 
 /// Changes rows of the member table.
@@ -31,7 +31,7 @@ pub(crate) struct MemberChanges {
     node: Arc<NodeContext>,
     leader: Arc<LeaderCall>,
     status: Arc<StatusBoard>,
-    /// Nodes of one failure domain fail together. As configured, or as an operator said since.
+    /// This node's failure domain: the configured one, or the one that an operator has set since.
     failure_domain: Mutex<String>,
     /// Held while a row is read, changed and written.
     row_changes: tokio::sync::Mutex<()>,
@@ -71,10 +71,10 @@ impl MemberChanges {
         }
     }
 
-    /// Changes this node's failure domain. It holds until the node is configured otherwise.
+    /// Changes this node's failure domain. The change lasts until the node is configured otherwise.
     ///
     /// # Errors
-    /// When the cluster does not take it.
+    /// When the cluster rejects the change.
     pub(crate) async fn set_failure_domain(&self, failure_domain: String) -> Result<(), Status> {
         self.describe(self.description(failure_domain.clone(), false))
             .await?;
@@ -89,7 +89,8 @@ impl MemberChanges {
     /// others first.
     ///
     /// # Errors
-    /// When it is the only member, or the cluster is not done in time. Asked again, it goes on.
+    /// When this node is the only member, or the removal does not finish in time. A repeated call
+    /// continues the removal.
     pub(crate) async fn leave(&self) -> Result<Done, Status> {
         let name = self.node.config.name.clone();
         if self.node.members.view().members.len() == 1 {
@@ -113,7 +114,7 @@ impl MemberChanges {
     pub(crate) async fn wait_until_removed(&self) {
         let me = self.node.identity().node;
         let removed = |view: &Arc<MemberView>| view.tombstones.contains_key(&me);
-        // An error would mean that the view is gone, which this node holds itself.
+        // An error would mean that the view was dropped, but this node holds the view itself.
         let _ = self
             .node
             .members
@@ -126,7 +127,7 @@ impl MemberChanges {
     /// Changes this node's row of the member table, through the leader.
     ///
     /// # Errors
-    /// When no leader is known, or it does not take the description.
+    /// When no leader is known, or the leader rejects the description.
     pub(crate) async fn describe(&self, description: Description) -> Result<(), Status> {
         match self.leader.decider()? {
             Decider::Here => {
@@ -182,8 +183,8 @@ impl MemberChanges {
     /// Removes a member, through the leader.
     ///
     /// # Errors
-    /// When there is no such member, it does not answer and is not to be forced out, or the cluster
-    /// would lose its quorum.
+    /// When there is no such member, when the member does not respond and the removal is not
+    /// forced, or when the cluster would lose its quorum.
     pub(crate) async fn remove(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
         self.leader.refuse_as_spare()?;
         match self.leader.decider()? {
@@ -197,8 +198,8 @@ impl MemberChanges {
         }
     }
 
-    /// As the leader: marks the member as leaving and waits until it is out. The planner takes its
-    /// roles from it one safe step at a time.
+    /// As the leader: marks the member as leaving and waits until it is removed. The planner
+    /// demotes the member one safe step at a time.
     pub(crate) async fn remove_here(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
         let view = self.node.members.newest_view();
         let typed = request.node.as_str();
@@ -352,7 +353,7 @@ mod tests {
             ..Description::default()
         };
         assert_eq!(check(&with("https://node-2.lan:2379")), Ok(()));
-        // Its certificate would be good for the name of another node.
+        // The member's certificate would be valid for the name of another node.
         let victim = node_dns(ClusterId(1), NodeId(1));
         assert!(check(&with(&format!("{victim}:1"))).is_err());
         assert!(check(&with("nowhere")).is_err());

@@ -1,5 +1,5 @@
 //! The time by the members' clocks, for tokens. One wrong clock must neither expire all tokens of a
-//! cluster nor make one that is good for years.
+//! cluster nor make a token that is valid for years.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::node::discovery::known_members::KnownMembers;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, Instant, WallTime};
 
-/// How long the answers of the other members are used. Strangers that ask to join make a leader
-/// compare its clock.
+/// How long the other members' clock readings are cached. Without a cache, each stranger that asks
+/// to join would make the leader query all members.
 const FRESH: Duration = Duration::from_secs(10);
 
 /// Compares this node's clock with those of the other members.
 pub(crate) struct MemberClocks {
     replica: Arc<Replica>,
     members: Arc<KnownMembers>,
-    /// The time of the cluster when it was last asked for. Held while the members are asked, so
-    /// that many callers ask them once.
+    /// The cluster's time at the last comparison. The lock is held while the members are asked, so
+    /// that many callers share one round.
     compared: tokio::sync::Mutex<Option<(Instant, WallTime)>>,
 }
 
@@ -33,8 +33,7 @@ impl MemberClocks {
         }
     }
 
-    /// The time by most of the clocks of this node and the members that hold data, as far as they
-    /// answer.
+    /// The median of this node's clock and the clocks of the responding members that hold data.
     pub(crate) async fn now(&self) -> WallTime {
         let mut compared = self.compared.lock().await;
         let known = compared.filter(|(at, _)| runtime::now() - *at < FRESH);

@@ -59,7 +59,8 @@ impl MembershipService {
             renewed.map_err(|error| {
                 Status::unavailable(format!("there is no certificate for a voter: {error}"))
             })?;
-            // Not if the leader has given this call up meanwhile.
+            // The new certificate lacks the right to vote if the leader has cancelled this call
+            // meanwhile.
             if !self.node.context.replica.peers().tls().may_vote() {
                 return Err(Status::unavailable("the new certificate is not a voter's"));
             }
@@ -107,7 +108,7 @@ impl Membership for MembershipService {
         &self,
         _request: Request<StatusRequest>,
     ) -> Result<Response<StatusReply>, Status> {
-        // A node that has just stopped leading must not pass the question on in a circle.
+        // A node that has just stopped leading must not forward the request, which could loop.
         let status = self.node.status.latest_reply();
         let status = status.ok_or_else(|| Status::unavailable("this node does not lead"))?;
         Ok(Response::new(status))

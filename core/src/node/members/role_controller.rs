@@ -46,13 +46,13 @@ pub(crate) struct RoleController {
     replica: Arc<Replica>,
     members: Arc<KnownMembers>,
     signing_key: Arc<SigningKey>,
-    /// Says what the planner waits for.
+    /// Shows what the planner waits for.
     status: Arc<StatusBoard>,
     messages: LeaderMessages,
-    /// By which tombstones are kept.
+    /// The members' time, which decides how long tombstones are kept.
     clocks: Arc<MemberClocks>,
     policy: Policy,
-    /// Observations of this leader since it leads.
+    /// This leader's observations in its current term.
     watch: Option<LeaderObservations>,
     /// The last step, if it failed. It is tried four times a second.
     failed: Option<FailedStep>,
@@ -69,7 +69,8 @@ struct FailedStep {
 struct LeaderObservations {
     /// The term in which this node leads. The observations are dropped when the term changes.
     term: u64,
-    /// How often the cluster's tables had changed when the members were read; none before.
+    /// How often the cluster's tables had changed when the members were read; none before the first
+    /// read.
     read_at: Option<u64>,
     members: Arc<[store::Member]>,
     health: Health,
@@ -121,7 +122,8 @@ struct RaftStatus {
     term: u64,
     facts: RaftFacts,
     membership: StoredMembership,
-    /// How many log entries each node lacks that acknowledged lately. `None` if it has no log yet.
+    /// For each node that acknowledged recently, the number of log entries that it lacks. `None` if
+    /// it has no log yet.
     heard: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -255,11 +257,12 @@ impl RoleController {
             runtime::timeout(limit, self.carry_out(step, &members, &raft_status)).await;
         let outcome = carried_out.unwrap_or_else(|_| Err("it takes too long".to_owned()));
         if let Some(watch) = &mut self.watch {
-            // Each of them deletes the key now, whatever it said before.
+            // Each demoted node deletes the key now, whatever it reported before.
             for node in demoted {
                 watch.signers.remove(&node);
             }
-            // Its next report, a second later, would come after further rounds.
+            // The node counts as a holder at once. Its next report would come only a second later,
+            // after further rounds.
             watch.signers.extend(given_key.filter(|_| outcome.is_ok()));
         }
         let failed = outcome.err().map(|error| FailedStep { step: text, error });
@@ -331,7 +334,7 @@ impl RoleController {
     /// Returns the member table, read again when it has changed. Observations of another term are
     /// dropped.
     async fn read_members(&mut self, term: u64) -> Result<Arc<[store::Member]>, StateError> {
-        // Looked at first: what changes meanwhile is read again.
+        // The counter is read first, so that a change during the read causes another read.
         let changes = self.replica.cluster_changes();
         let is_read = |watch: &&LeaderObservations| {
             watch.term == term && changes.is_some() && watch.read_at == changes
@@ -349,7 +352,7 @@ impl RoleController {
         Ok(members)
     }
 
-    /// Takes over what Raft's heartbeats tell.
+    /// Records the acknowledgements of Raft's heartbeats in the members' health.
     fn observe(&mut self, members: &[store::Member], raft_status: &RaftStatus) {
         let now = runtime::now();
         let Some(watch) = self.watch.as_mut() else {
@@ -425,10 +428,10 @@ impl RoleController {
         };
         for (node, report) in answers {
             let mut informed = (report.leader == here.node.0).then_some(report.view_index);
-            // A member that receives the log learns everything there, except a standby that has yet
-            // to begin, a member that was made a spare by an entry which it does not receive any
-            // more, and one that waits for voters of yesterday, who are gone, to say what they
-            // remember of it.
+            // A member that receives the log learns the member view from it, with three exceptions.
+            // A standby may not have begun its log yet. A member may have been made a spare by an
+            // entry that it no longer receives. A member's rollback check may wait for former
+            // voters that are gone.
             let uninformed = !receives_log(node) || report.last.is_none() || report.compares_memory;
             let news_of = self
                 .members
@@ -524,7 +527,7 @@ impl RoleController {
                     let remove = store::MemberRemove {
                         id: node.0,
                         at_ms: now.millis(),
-                        // Its certificates may have been renewed a moment ago.
+                        // The member's certificate may have been renewed a moment ago.
                         keep_until_ms: (now + NODE_LIFE).millis(),
                     };
                     self.replica
@@ -546,23 +549,23 @@ fn told(report: peer::ReportResponse, aims: &str, now: WallTime) -> NodeReport {
         version: Some(report.version),
         problem: (!report.problem.is_empty()).then_some(report.problem),
         disk_full: Some(report.disk_full),
-        // Zero is what a node says that has synced nothing yet.
+        // A node that has synced nothing yet reports zero.
         sync_ms: Some(report.last_sync_micros)
             .filter(|micros| *micros > 0)
             .map(|micros| Duration::from_micros(micros).as_secs_f64() * 1e3),
         clock_ahead_ms: Some(millis(report.wall_ms) - millis(now.millis())),
-        // Zero is what a node says that cannot read its own.
+        // A node that cannot read its own certificate reports zero.
         certificate_expires_ms: Some(report.certificate_expires_ms).filter(|at| *at > 0),
         other_aims: Some(report.aims).filter(|said| !said.is_empty() && said != aims),
     }
 }
 
-/// Roles in the table that Raft's membership does not show: a step was cut off between being
-/// planned and being one entry, or the very first node has just been written down. The membership
-/// is moved to what the table says.
+/// Finds a role in the member table that Raft's membership lacks, and returns the change that makes
+/// the membership match the table. This happens when a step was interrupted before it became a log
+/// entry, or when the very first node has just been added to the table.
 fn repair(members: &[store::Member], membership: &StoredMembership) -> Option<RoleChange> {
-    // Only standbys that receive nothing: voters change in the entry that changes the table, so
-    // they never differ.
+    // Only a standby can be missing. Voters change in the same entry as the table, so they never
+    // differ.
     let in_raft: BTreeSet<NodeId> = membership
         .membership()
         .nodes()
@@ -608,8 +611,8 @@ fn standbys_after(members: &[store::Member], change: &RoleChange) -> BTreeSet<No
     standbys.map(|(node, _)| node).collect()
 }
 
-/// The roles that a joint configuration leads to: its last set votes, whoever else receives the log
-/// stands by.
+/// The roles that a joint configuration leads to: its last set are the voters, and all other
+/// receivers of the log are standbys.
 fn roles_after(
     members: &[store::Member],
     membership: &StoredMembership,

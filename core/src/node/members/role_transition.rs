@@ -1,8 +1,8 @@
 //! Creates log and state when the node becomes a standby, and removes them when it becomes a spare.
 //!
-//! `identity.json` says whether the node has a log (`holds_log`). It is written after the databases
-//! are created and before they are removed. So a log that is missing although the file promises one
-//! is always an accident.
+//! `identity.json` says whether the node has a log (`holds_log`). The file is written after the
+//! databases are created and before they are removed. So a log that is missing although the file
+//! promises one is always an accident.
 //!
 //! Two cases show that the directory was rolled back to an older state, and the node then refuses
 //! to begin with an empty log:
@@ -11,9 +11,9 @@
 //! * The leader has heard this node acknowledge entries. A standby begins with an empty log only
 //!   once, and a leader that counts on the lost entries sends only what follows them.
 //!
-//! `identity.json` may itself be of an earlier time, if the disk has lost a write. So databases are
-//! never deleted because of this file alone: the leader has to say that the node is a spare, or
-//! wants a new log from it. A member view that is older than the log deletes nothing either.
+//! `identity.json` may itself be out of date, if the disk has lost a write. So databases are never
+//! deleted because of this file alone: the leader has to say that the node is a spare, or ask it to
+//! start a new log. A member view that is older than the log deletes nothing either.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +36,8 @@ pub(crate) struct RoleTransition {
     members: Arc<KnownMembers>,
     /// Held while the databases are created, opened or removed.
     databases: tokio::sync::Mutex<()>,
-    /// The databases were created and never opened, so nothing was promised over them.
+    /// Set when the databases were created and never opened, so the node has acknowledged nothing
+    /// with them.
     databases_are_new: AtomicBool,
 }
 
@@ -86,7 +87,7 @@ impl RoleTransition {
                 runtime::sleep(self.replica.timing().request_timeout()).await;
                 continue;
             }
-            // Meanwhile the role may have changed to one that needs nothing.
+            // Meanwhile the role may have changed to one that needs no action.
             if failure.ends() {
                 tracing::info!("the node has taken up its role");
                 self.replica.problem().set(None);
@@ -104,7 +105,8 @@ impl RoleTransition {
     /// # Errors
     /// When the databases cannot be opened.
     pub(crate) async fn restart_raft(&self) -> Result<(), NodeError> {
-        // Opening the databases ends the reads that still go on, so the disk has to work first.
+        // Opening the databases ends the reads that are still served, so the disk has to work
+        // first.
         let directory = self.record.directory().clone();
         runtime::blocking(move || directory.probe()).await?;
         let _databases = self.databases.lock().await;
@@ -118,8 +120,8 @@ impl RoleTransition {
         Ok(())
     }
 
-    /// Applies the role in the member view. `is_told` says whether the view was shown to this node
-    /// since it was started.
+    /// Applies the role in the member view. `is_told` says whether this node has received the view
+    /// since its start.
     async fn apply_role(&self, is_told: bool) -> Result<(), NodeError> {
         let _databases = self.databases.lock().await;
         let view = self.members.view();
@@ -134,7 +136,7 @@ impl RoleTransition {
             (true, false) => self.create_log().await,
             // The new databases could not be opened the first time.
             (true, true) if self.databases_are_new() => self.open_new_log().await,
-            // Every node joins as a spare. A view of that time may come back after damage.
+            // Every node joins as a spare. Damage to the disk may bring back a view of that time.
             (false, true) if view.index < self.record.log_created_at() => Ok(()),
             (false, true) => self.remove_log().await,
             (false, false) if is_told => self.remove_remains(),

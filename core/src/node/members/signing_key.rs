@@ -16,8 +16,8 @@ pub(crate) struct SigningKey {
     sent_to: AtomicU64,
 }
 
-/// The key is being sent. Dropped also when the call is given up, so that a standby that did not
-/// answer gets no certificate for a voter later.
+/// Marks the key as being sent. The guard is also dropped when the call is cancelled, so that a
+/// standby that did not respond gets no voter's certificate later.
 pub(crate) struct Sending<'a>(&'a AtomicU64);
 
 impl Drop for Sending<'_> {
@@ -55,7 +55,7 @@ impl SigningKey {
     }
 
     /// Notes that the key is being sent to a standby, until the returned value is dropped. The
-    /// standby is about to vote, so a certificate that it gets meanwhile lets it.
+    /// standby is about to vote, so a certificate that it gets meanwhile carries the right to vote.
     pub(crate) fn send_to(&self, node: NodeId) -> Sending<'_> {
         self.sent_to.store(node.0, Ordering::Relaxed);
         Sending(&self.sent_to)

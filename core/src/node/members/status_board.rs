@@ -21,7 +21,7 @@ pub(crate) struct StatusBoard {
     signing_key: Arc<SigningKey>,
     /// The cluster as this node sees it, while it leads.
     latest: Mutex<Option<Arc<Status>>>,
-    /// This node's aims as a leader, in words.
+    /// This node's settings for the planner, as text.
     aims: String,
 }
 
@@ -51,12 +51,12 @@ impl StatusBoard {
             .clone()
     }
 
-    /// The same as an answer to whoever asked.
+    /// The latest status as a reply message. `None` unless this node leads.
     pub(crate) fn latest_reply(&self) -> Option<StatusReply> {
         self.latest().map(|status| status_reply(&status))
     }
 
-    /// The names of members that have not answered this leader for long.
+    /// The names of members that have not responded to this leader for a long time.
     pub(crate) fn lost(&self) -> Vec<String> {
         let latest = self.latest();
         let nodes = latest.iter().flat_map(|status| &status.nodes);
@@ -69,7 +69,7 @@ impl StatusBoard {
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status.map(Arc::new);
     }
 
-    /// This node's aims as a leader, in words. They should be the same on every node.
+    /// This node's settings for the planner, as text. They should be the same on every node.
     pub(crate) fn aims(&self) -> &str {
         &self.aims
     }
@@ -77,7 +77,7 @@ impl StatusBoard {
     /// The status of the cluster, as its leader sees it.
     ///
     /// # Errors
-    /// When there is no leader, or it does not answer.
+    /// When there is no leader, or it does not respond.
     pub(crate) async fn status(&self) -> Result<StatusReply, tonic::Status> {
         let mut reply = match self.latest_reply() {
             Some(status) => status,
@@ -145,7 +145,7 @@ impl StatusBoard {
             view_index: view.index.0,
             aims: self.aims.clone(),
             leader: match report.leader {
-                // A spare has no part in Raft and knows what it was shown.
+                // A spare has no part in Raft, so it reports the leader from its member view.
                 0 => view.leader.map_or(0, |leader| leader.0),
                 leader => leader,
             },

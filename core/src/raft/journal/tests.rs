@@ -134,7 +134,7 @@ fn a_read_is_bounded_and_yields_at_least_one() {
     assert_eq!(reader.read(1..9, 200).unwrap().len(), 3);
 }
 
-/// SQLite itself notices none of these.
+/// SQLite itself notices none of these corruptions.
 #[test]
 fn opening_finds_a_rotten_vote_position_or_last_entry() {
     let rots = [

@@ -1,4 +1,4 @@
-//! Alarms: what keeps the cluster from taking writes, until an operator says otherwise.
+//! Alarms, which keep the cluster from taking writes until an operator ends them.
 //!
 //! A node raises `NOSPACE` for itself when its database is larger than its quota. Every replica
 //! then rejects the same commands, whatever its own size. Commands that free space still work.
@@ -31,7 +31,7 @@ impl Raised {
     /// Checks that a command is allowed. The cluster's own commands always are.
     ///
     /// # Errors
-    /// The alarm that forbids it.
+    /// The alarm that forbids the command.
     pub(super) fn check(self, body: &Body) -> Result<(), Rejection> {
         let is_allowed = match body {
             Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_) => false,

@@ -1,7 +1,7 @@
 //! Users, their roles, and what they may do, as in etcd.
 //!
-//! [`Auth`] is the whole of it in memory. It never changes: a command makes a new one, which the
-//! [`SharedAuth`] of the node then shows to everybody who checks a request. The state machine
+//! [`Auth`] holds all users and roles in memory. It is immutable: a command makes a new one, which
+//! the [`SharedAuth`] of the node then shows to every task that checks a request. The state machine
 //! checks each command by the [`Auth`] of the entry before it, so no command passes with rights
 //! that were taken away.
 
@@ -100,7 +100,7 @@ enum Scope<'a> {
     /// The permissions that the user's roles grant.
     Roles {
         user: &'a User,
-        /// Its roles, as far as they exist.
+        /// The user's roles, as far as they exist.
         roles: Vec<&'a RoleKeys>,
     },
     /// Nothing: a certificate names a user that does not exist.
@@ -152,7 +152,7 @@ impl Auth {
     /// Returns the permissions of a caller.
     ///
     /// # Errors
-    /// When nobody is named, or when the password was changed after the caller had shown it.
+    /// When no caller is named, or when the password was changed after the caller authenticated.
     pub fn rights(&self, caller: Option<&Caller>) -> Result<Rights<'_>, EtcdError> {
         if !self.is_enabled() {
             return Ok(Rights(Scope::All));
@@ -406,7 +406,7 @@ impl Rights<'_> {
     /// Checks that the client may read a range, which is given as in a request.
     ///
     /// # Errors
-    /// When it may not.
+    /// When the client may not see the role.
     pub fn read(&self, key: &[u8], range_end: &[u8]) -> Result<(), EtcdError> {
         self.reach(Access::Read, key, range_end)
     }
@@ -414,7 +414,7 @@ impl Rights<'_> {
     /// Checks that the client may write a range, which is given as in a request.
     ///
     /// # Errors
-    /// When it may not.
+    /// When the client may not see the role.
     pub fn write(&self, key: &[u8], range_end: &[u8]) -> Result<(), EtcdError> {
         self.reach(Access::Write, key, range_end)
     }
@@ -422,7 +422,7 @@ impl Rights<'_> {
     /// Checks that the client has the role `root`.
     ///
     /// # Errors
-    /// When it has not.
+    /// When the client lacks the role.
     pub fn root(&self) -> Result<(), EtcdError> {
         match &self.0 {
             Scope::All => Ok(()),
@@ -434,7 +434,7 @@ impl Rights<'_> {
     /// Checks that the client may see a user: itself, or any if it has the role `root`.
     ///
     /// # Errors
-    /// When it may not.
+    /// When the client may not see the role.
     pub fn see_user(&self, name: &str) -> Result<(), EtcdError> {
         match &self.0 {
             Scope::Roles { user, .. } if user.name == name => Ok(()),
@@ -445,7 +445,7 @@ impl Rights<'_> {
     /// Checks that the client may see a role: one of its own, or any if it has the role `root`.
     ///
     /// # Errors
-    /// When it may not.
+    /// When the client may not see the role.
     pub fn see_role(&self, name: &str) -> Result<(), EtcdError> {
         match &self.0 {
             Scope::Roles { user, .. } if user.roles.iter().any(|role| role == name) => Ok(()),
@@ -453,8 +453,8 @@ impl Rights<'_> {
         }
     }
 
-    /// Checks a put. `lease` checks that the client may write every key of a lease, because a lease
-    /// that it attaches keys to is one that it may revoke.
+    /// Checks a put. `lease` checks that the client may write every key of a lease, because a
+    /// client may attach keys only to a lease that it may revoke.
     pub(super) fn put<E: From<EtcdError>>(
         &self,
         request: &PutRequest,

@@ -1,4 +1,4 @@
-//! Users and roles in the database, and the commands that clients may only give with rights.
+//! Users and roles in the database, and the commands that require rights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::etcd_error::EtcdError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{AuthSettings, Caller, Target, User, UserRole};
 
-/// Checks that the caller of a command may give it. A kind of command that is not named here takes
-/// the role `root`.
+/// Checks that the caller of a command has the right to it. A kind of command that is not named
+/// here requires the role `root`.
 pub(super) fn check(
     auth: &Auth,
     connection: &Connection,
@@ -38,8 +38,9 @@ pub(super) fn check(
     }
 }
 
-/// Whether no client gives this command: members authorize each other, the leader revokes expired
-/// leases and writes down their time, and the operator of a node may turn authentication off.
+/// Whether the command comes from the cluster, not from a client. Members authorize each other, the
+/// leader revokes expired leases and checkpoints their time, and the operator of a node may turn
+/// authentication off.
 fn is_internal(caller: Option<&Caller>, body: &Body) -> bool {
     match body {
         Body::LeaseCheckpoint(_) => true,
@@ -52,7 +53,7 @@ fn is_internal(caller: Option<&Caller>, body: &Body) -> bool {
 }
 
 /// Checks that a client may write every key of a lease. A lease may have very many keys, so this
-/// skips those in each range that the client may write.
+/// skips the keys in each range that the client may write.
 fn check_lease(connection: &Connection, rights: &Rights<'_>, lease: i64) -> Result<(), Failure> {
     let mut statement = connection.prepare_cached(
         "SELECT key FROM lease_keys WHERE lease = ?1 AND key >= ?2 ORDER BY key LIMIT 1",

@@ -6,8 +6,8 @@
 //!
 //! A batch can also be *held*: its transaction stays open and the next batch continues it, so that
 //! a page which several batches change is written once. Readers see nothing of a held batch before
-//! [`State::commit_held`]. If a client is answered from a held batch, its next read must either
-//! follow that commit or use [`State::range_held`].
+//! [`State::commit_held`]. If a client gets its response from a held batch, its next read must
+//! either follow that commit or use [`State::range_held`].
 
 use std::sync::Arc;
 
@@ -133,8 +133,8 @@ impl<'s> Batch<'s> {
         self.entry(log_id, command, membership, AnswerReader::Client)
     }
 
-    /// Like [`Batch::apply`], for an entry whose answer no client waits for. Data that only the
-    /// answer needs are not read, so a transaction with many reads takes no more memory than its
+    /// Like [`Batch::apply`], for an entry whose response no client waits for. Data that only the
+    /// response needs are not read, so a transaction with many reads takes no more memory than its
     /// puts.
     pub fn apply_without_answer(
         &mut self,
@@ -199,7 +199,7 @@ impl<'s> Batch<'s> {
     /// tables or the users is committed instead, because these are read in many places at any time.
     ///
     /// # Errors
-    /// Those of such a commit.
+    /// The errors of that commit.
     pub fn hold(mut self, weight: usize) -> Result<(), StateError> {
         if self.system_changed || self.new_membership.is_some() || self.auth_before.is_some() {
             return self.commit(Durability::Lazy);
@@ -214,15 +214,16 @@ impl<'s> Batch<'s> {
         Ok(())
     }
 
-    /// Ends the batch and commits it, together with all held ones. A client may be answered only
-    /// now: before the commit, a reader on this node would not find what the client wrote.
+    /// Ends the batch and commits it, together with all held ones. From now on the readers of this
+    /// node find what the batches wrote.
     pub fn commit(mut self, durability: Durability) -> Result<(), StateError> {
         self.counters.write(self.connection)?;
         if let Some((log_id, membership)) = &self.new_membership {
             counters::write_membership(self.connection, *log_id, membership)?;
         }
         if self.auth_before.is_some() {
-            // Before anybody can read what was written after a right was taken away.
+            // The new rights are published before the commit, so that nobody reads with a revoked
+            // right what was written after its revocation.
             self.shared_auth.set(self.auth);
         }
         self.connection.prepare_cached("COMMIT")?.execute([])?;
@@ -238,8 +239,8 @@ impl<'s> Batch<'s> {
         Ok(())
     }
 
-    /// Shows the changes to the readers of the feed. The log has them, so no crash can take them
-    /// back.
+    /// Shows the changes to the readers of the feed. The log has the changes, so no crash can undo
+    /// them.
     fn publish(&mut self) {
         let published = Published {
             events: if self.feeds {
@@ -312,7 +313,8 @@ impl<'s> Batch<'s> {
         let response = change.apply(log_id, body)?;
         self.lease_changes.extend(lease_changes(body));
         if change.has_too_many_events() {
-            // The feed has a hole here, and history answers watchers that they have to list again.
+            // The feed has a hole here, and watchers that read history are told to list the keys
+            // again.
             self.feeds = false;
             self.listening = Listening::Nothing;
             self.events.clear();
@@ -376,8 +378,8 @@ impl Change<'_, '_> {
 impl Drop for Batch<'_> {
     fn drop(&mut self) {
         if self.open {
-            // The batches that were held before this one are undone too, and clients were told
-            // about them.
+            // The batches that were held before this one are undone too, although clients already
+            // got their responses.
             *self.lost |= self.held.take().is_some();
             *self.counters = self.counters_before;
             if let Some(before) = self.auth_before.take() {

@@ -28,17 +28,17 @@ pub enum Listening {
     EventsWithPrevious,
 }
 
-/// Whether a client waits for the answer to a command.
+/// Whether a client waits for the response to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnswerReader {
-    /// A client waits, so the answer is complete.
+    /// A client waits, so the response is complete.
     Client,
-    /// No client waits, so data that only the answer needs are not read. The state becomes the
-    /// same.
+    /// No client waits, so data that only the response needs are not read. The resulting state is
+    /// the same.
     None,
 }
 
-/// Why an operation of a command failed: with an answer for the client, or with a failure of this
+/// Why an operation of a command failed: with a response for the client, or with a failure of this
 /// node.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -63,12 +63,12 @@ impl From<EtcdError> for Failure {
 /// Keys are deleted in pages of this size, so that a delete of everything needs little memory.
 const DELETE_PAGE: usize = 512;
 
-/// Size of an answer in memory, in bytes, after which no more is read for it. Small requests could
+/// Size of a response in memory, in bytes, after which no more is read for it. Small requests could
 /// otherwise read the whole keyspace a thousand times, all of it in memory at once.
 pub const LONGEST_ANSWER: usize = 64 << 20;
 
-/// Changes that a revision reserves for the transaction's own puts, and for deletes of what it has
-/// put itself. A transaction puts each key at most once.
+/// Changes that a revision reserves for the transaction's own puts, and for deletes of the keys
+/// that it has put. A transaction puts each key at most once.
 const OWN_CHANGES: i64 = 2 * NESTED_OPERATIONS as i64;
 
 /// A change in progress. All its versions get the revision after the current one. If nothing is
@@ -78,7 +78,7 @@ pub(super) struct Change<'b, 'c> {
     pub(super) counters: &'b mut Counters,
     listening: Listening,
     reader: AnswerReader,
-    /// Size of the transaction's answer so far.
+    /// Size of the transaction's response so far.
     answered: usize,
     /// Whether data beyond [`LONGEST_ANSWER`] were requested and left out.
     left_out: bool,
@@ -108,7 +108,7 @@ impl<'b, 'c> Change<'b, 'c> {
         }
     }
 
-    /// Whether data that only the answer needs shall be read.
+    /// Whether data that only the response needs shall be read.
     pub(super) fn reads_answer(&mut self) -> bool {
         let reads_answer = self.reader == AnswerReader::Client;
         let fits = !self.left_out && self.answered <= LONGEST_ANSWER;
@@ -116,12 +116,12 @@ impl<'b, 'c> Change<'b, 'c> {
         reads_answer && fits
     }
 
-    /// Adds to the size of the transaction's answer.
+    /// Adds to the size of the transaction's response.
     pub(super) fn add_to_answer(&mut self, bytes: usize) {
         self.answered += bytes;
     }
 
-    /// Reads no more for the answer, because a part of it is too large.
+    /// Reads no more for the response, because a part of it is too large.
     pub(super) fn give_answer_up(&mut self) {
         self.left_out = true;
     }
@@ -259,7 +259,7 @@ impl<'b, 'c> Change<'b, 'c> {
     /// Checks that the keys of a lease fit one revision.
     ///
     /// # Errors
-    /// When they do not.
+    /// When the keys do not fit.
     pub(super) fn check_lease_fits(&self, lease: i64) -> Result<(), Failure> {
         let room = Position::CHANGES - OWN_CHANGES;
         if self.counters.live <= room {

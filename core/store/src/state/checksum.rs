@@ -1,10 +1,10 @@
 //! Checksums of versions and records.
 //!
 //! The checksum of a page does not show that the page is old or misplaced, and the pages of older
-//! databases have none. So a checksum over the whole version stands behind each value. A version is
-//! written once and never changes. Its attributes stand in its row and, for the newest version of a
-//! key, once more in `keys`. A reader passes the attributes that it expects, and gets an error if
-//! the value does not belong to them.
+//! databases have none. So each value is followed by a checksum over the whole version. A version
+//! is written once and never changes. Its attributes are stored in its row and, for the newest
+//! version of a key, once more in `keys`. A reader passes the attributes that it expects, and gets
+//! an error if the value does not belong to them.
 //!
 //! The cluster's tables and the counters have a checksum in each row.
 
@@ -51,7 +51,7 @@ impl<'k> Label<'k> {
             length,
         ];
         let mut hasher = crc32fast::Hasher::new();
-        // One call for all numbers, because each call has a price.
+        // One call for all numbers, because each call has an overhead.
         hasher.update(numbers.map(i64::to_le_bytes).as_flattened());
         hasher.update(self.key);
         hasher.update(value);

@@ -23,7 +23,7 @@ use crate::proto::store::{
 };
 
 /// Expired tokens are kept while there are fewer tokens than this. If a wrong clock let them
-/// expire, they become valid again when a node with a right clock leads.
+/// expire, they become valid again when a node with a correct clock leads.
 const KEPT_TOKENS: usize = 32;
 
 /// Executes a command about the cluster. A rejected command changes nothing but the time.
@@ -126,7 +126,7 @@ impl System<'_> {
         Ok(SystemResponse::Done)
     }
 
-    /// Uses the token and adds the member, both or neither. A node that did not get the answer
+    /// Uses the token and adds the member, both or neither. A node that did not get the response
     /// repeats its request with the same key, and is told that it is a member.
     fn admit(&mut self, command: &MemberAdmit) -> Result<SystemResponse, Failure> {
         let now = self.tick(command.at_ms)?;
@@ -173,7 +173,8 @@ impl System<'_> {
     }
 
     /// Updates a member. Its role, its key, and when it was admitted stay as they are. A member
-    /// that is leaving stays so, because a late update may come from before.
+    /// that is leaving stays so, because a late update may have been proposed before it began to
+    /// leave.
     fn update(&mut self, command: &MemberUpdate) -> Result<SystemResponse, Failure> {
         let asked = command
             .member
@@ -334,7 +335,7 @@ impl System<'_> {
     }
 
     /// Deletes tombstones whose last certificate has expired. Ids are random, so the id of a
-    /// removed node does not come again.
+    /// removed node is not used again.
     fn forget_tombstones(&self, now: u64) -> Result<(), StateError> {
         for old in tombstones(self.connection)?
             .iter()
@@ -353,7 +354,7 @@ impl System<'_> {
     }
 }
 
-/// Writes rows, and knows nothing of the rules for them.
+/// Writes rows without checking any rule.
 struct Tables<'b> {
     connection: &'b Connection,
 }

@@ -1,8 +1,8 @@
 //! The time by which tokens and tombstones expire.
 //!
 //! Nodes do not share a clock, and each command carries the time of the node that proposed it. The
-//! cluster therefore goes by the highest time so far, so that an expired token does not come back
-//! when a node leads whose clock is slow. But a clock that was ever far ahead must not expire all
+//! cluster therefore uses the highest time so far, so that an expired token does not come back
+//! under a leader whose clock is slow. But a clock that was ever far ahead must not expire all
 //! tokens for good, so the highest time counts only as long as it is plausible.
 
 /// How far a clock may be wrong, in milliseconds: an hour.
@@ -12,7 +12,8 @@ const TOLERANCE_MS: u64 = 60 * 60 * 1000;
 /// clock says `now`.
 ///
 /// A highest time more than an hour ahead of `now` came from a wrong clock, and `now` replaces it.
-/// The exception is a `now` before the cluster was `created`: then that clock is the wrong one.
+/// The exception is a `now` before the cluster was `created`: then the node's clock is the wrong
+/// one.
 #[must_use]
 pub fn cluster_time(highest: u64, now: u64, created: u64) -> u64 {
     let was_wrong = highest.saturating_sub(now) > TOLERANCE_MS;
@@ -37,7 +38,7 @@ mod tests {
         let now = CREATED + YEAR;
         assert_eq!(cluster_time(now, now - HOUR, CREATED), now);
         assert_eq!(cluster_time(now, now + 5, CREATED), now + 5);
-        // It was never set.
+        // The clock was never set.
         assert_eq!(cluster_time(now, 0, CREATED), now);
     }
 

@@ -1,9 +1,9 @@
-//! What a read has collected for its answer, in bounded memory.
+//! What a read has collected for its response, in bounded memory.
 
 use super::change::LONGEST_ANSWER;
 use super::error::ReadError;
 
-/// Drops the items that cannot be in the answer, by a request's filters, order and limit.
+/// Drops the items that cannot be in the response, by a request's filters, order and limit.
 pub(super) type Narrow<'n, T> = &'n dyn Fn(&mut Vec<T>);
 
 /// A list of at most [`LONGEST_ANSWER`] bytes.
@@ -33,7 +33,8 @@ impl<'n, T> Collected<'n, T> {
     /// Adds an item, and narrows the list if it is full.
     ///
     /// # Errors
-    /// [`ReadError::TooLong`] when that frees less than half. Every few items would cost a sort.
+    /// [`ReadError::TooLong`] when narrowing frees less than half. Otherwise every few items would
+    /// cost a sort.
     pub(super) fn push(&mut self, item: T) -> Result<(), ReadError> {
         let weight = |item: &T| size_of::<T>() + (self.heap_bytes)(item);
         self.bytes += weight(&item);

@@ -35,7 +35,8 @@ pub fn decode(log_id: LogId, bytes: Bytes) -> Result<Command, StateError> {
 }
 
 /// Checks that this version can apply the command in `bytes`. An unknown command in the log stops
-/// every node, so this is checked before a command gets there. `log_id` is for the error message.
+/// every node, so this is checked before a command enters the log. `log_id` is for the error
+/// message.
 ///
 /// # Errors
 /// When the command is unknown, with the reason.
@@ -44,7 +45,7 @@ pub fn check(log_id: LogId, bytes: &Bytes) -> Result<(), StateError> {
 }
 
 /// The content of a command that this version knows. An unknown command is never skipped: the node
-/// would get another state than the others at the same log index.
+/// would have a different state from the others at the same log index.
 pub(super) fn open(log_id: LogId, command: &Command) -> Result<&Body, StateError> {
     if command.format != FORMAT {
         return Err(unknown(

@@ -2,11 +2,11 @@
 //! small steps.
 //!
 //! The compacted revision is replicated. The progress of the sweep is local to each node and
-//! changes no answer and no digest. The sweep needs no index by key. Each version up to the
-//! compacted revision points back to the version that it replaced, and that one is deleted. If the
-//! version itself is a deletion, it is deleted too, and so is the key's row unless the key has a
-//! newer version. The versions of the compacted revision itself stay until the next compaction,
-//! because a watch may start there.
+//! changes no response and no digest. The sweep needs no index by key. Each version up to the
+//! compacted revision points back to the version that it replaced, and the sweep deletes that older
+//! version. If the version itself is a deletion, it is deleted too, and so is the key's row unless
+//! the key has a newer version. The versions of the compacted revision itself stay until the next
+//! compaction, because a watch may start there.
 
 use rusqlite::{Connection, params};
 

@@ -54,7 +54,7 @@ pub struct KeyspaceHash {
     pub revision: Revision,
     /// The compacted revision.
     pub compacted: Revision,
-    /// The current revision, for the header of the answer.
+    /// The current revision, for the header of the response.
     pub current: Revision,
 }
 
@@ -110,7 +110,8 @@ impl Snapshots {
                 .map(|(_, membership)| membership.encode_to_vec()),
         );
         if records.auth != Auth::default() {
-            // Left out otherwise, so that nodes of an older version have the same digest.
+            // Without users these records are left out, so that nodes of an older version have the
+            // same digest.
             let auth = &records.auth;
             frame(&mut hash, [auth.settings.encode_to_vec()]);
             frame(

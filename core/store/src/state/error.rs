@@ -1,8 +1,9 @@
 //! Errors of the state machine, by what the caller has to do.
 //!
-//! A [`Rejection`] is an answer: every replica gives the same one to the same command, nothing was
-//! changed, and the client is told. A [`StateError`] is local: this node cannot apply what others
-//! may have applied, so it must stop before the next entry. A [`ReadError`] concerns one read.
+//! A [`Rejection`] is a response: every replica gives the same rejection to the same command,
+//! nothing was changed, and the client is told. A [`StateError`] is local: this node cannot apply
+//! what others may have applied, so it must stop before the next entry. A [`ReadError`] concerns
+//! one read.
 
 use crate::etcd_error::EtcdError;
 use crate::storage::sqlite::DatabaseError;
@@ -93,8 +94,7 @@ pub enum Rejection {
     Malformed(&'static str),
 }
 
-/// Why this node cannot apply an entry. The node stops, because it would become a different replica
-/// otherwise.
+/// Why this node cannot apply an entry. The node stops, because its state would otherwise diverge.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// The state database failed.
@@ -131,7 +131,7 @@ pub enum StateError {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// An answer for the client.
+    /// A response for the client.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// The read would take more memory than [`LONGEST_ANSWER`](super::LONGEST_ANSWER).
@@ -143,7 +143,7 @@ pub enum ReadError {
 }
 
 impl StateError {
-    /// Whether the disk returned something else than what was written.
+    /// Whether the disk returned something other than what was written.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(

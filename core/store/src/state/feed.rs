@@ -1,6 +1,6 @@
 //! The newest changes of the keyspace and of the leases, in memory.
 //!
-//! Watchers read changes here as soon as a batch is applied. To read them from SQLite instead,
+//! Watchers read changes here as soon as a batch is applied. If watchers read from SQLite instead,
 //! every write would have to be committed at once. A watcher that is further behind reads
 //! [`Reader::changes`](super::Reader::changes) until the feed covers what it still needs.
 //!
@@ -24,8 +24,8 @@ const MOST_BYTES: usize = 8 << 20;
 /// The changes of leases that the feed keeps.
 const MOST_LEASE_CHANGES: usize = 4096;
 
-/// Watchers are not sent the events of a revision that are larger than this, in bytes. They have to
-/// list the keys again.
+/// Watchers are not sent a revision whose events are larger than this, in bytes. Such watchers have
+/// to list the keys again.
 pub(super) const LARGEST_CHANGE: usize = 64 << 20;
 
 /// A lease was granted or revoked.
@@ -46,7 +46,7 @@ pub struct Changes {
     pub revisions: Vec<Arc<RevisionEvents>>,
     /// The last revision of the span.
     pub upto: Revision,
-    /// The revision behind the span, if its events are too large to be sent.
+    /// The revision after the span, if its events are too large to be sent.
     pub too_large: Option<Revision>,
 }
 
@@ -61,8 +61,8 @@ pub(super) struct Published {
     pub(super) compacted: Revision,
 }
 
-/// The writing end. It belongs to a [`State`](super::State) and ends with it, which its readers
-/// notice.
+/// The writing end. It belongs to a [`State`](super::State), and the readers notice when that state
+/// is dropped.
 pub(super) struct FeedWriter {
     buffer: Arc<Buffer>,
     head: watch::Sender<Revision>,
@@ -103,7 +103,7 @@ impl Buffer {
 }
 
 impl FeedWriter {
-    /// A feed that begins behind `revision`.
+    /// A feed that begins after `revision`.
     pub(super) fn new(revision: Revision) -> Self {
         let recent = Recent {
             revisions: VecDeque::new(),
@@ -169,7 +169,7 @@ impl FeedWriter {
         let _ = self.head.send(revision);
     }
 
-    /// Begins anew behind `revision`, after a snapshot has replaced the state.
+    /// Restarts the feed after `revision`, after a snapshot has replaced the state.
     pub(super) fn restart(&self, revision: Revision) {
         let mut recent = self.buffer.recent();
         recent.forget(revision);
@@ -203,7 +203,7 @@ impl Recent {
 }
 
 impl Feed {
-    /// Has changes of the keyspace collected from the next batch on, for as long as the
+    /// Starts collecting changes of the keyspace with the next batch, for as long as the
     /// subscription lives.
     #[must_use]
     pub fn subscribe(&self) -> Subscription {
@@ -223,7 +223,7 @@ impl Feed {
         self.buffer.recent().head
     }
 
-    /// Changes whenever a batch was applied. Closed when the state is.
+    /// A channel that changes after each applied batch, and closes with the state.
     pub fn wakeups(&mut self) -> &mut watch::Receiver<Revision> {
         &mut self.head
     }
@@ -235,8 +235,8 @@ impl Feed {
         recent.first_lease_change + recent.leases.len() as u64
     }
 
-    /// The changes of leases from number `first` on. `None` if some of them are forgotten: then all
-    /// leases have to be read again.
+    /// The changes of leases from number `first` on. `None` if the feed has dropped some of them.
+    /// Then all leases have to be read again.
     #[must_use]
     pub fn lease_changes(&self, first: u64) -> Option<Vec<LeaseChange>> {
         let recent = self.buffer.recent();
@@ -258,21 +258,21 @@ impl Subscription {
         self.0.head()
     }
 
-    /// The first revision from which on the feed has every change.
+    /// The first revision since which the feed has every change.
     #[must_use]
     pub fn complete_from(&self) -> Revision {
         self.0.buffer.recent().complete_from
     }
 
-    /// The compacted revision, if the feed has changes that are older. It keeps them for those who
-    /// already wait for them.
+    /// The compacted revision. The feed may still have older changes, which it keeps for watchers
+    /// that already wait for them.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.0.buffer.recent().compacted
     }
 
     /// The changes from revision `first` on, at least one and otherwise about `bytes` of them.
-    /// `None` if the feed does not reach back so far.
+    /// `None` if the feed does not reach back that far.
     #[must_use]
     pub fn since(&self, first: Revision, bytes: usize) -> Option<Changes> {
         let recent = self.0.buffer.recent();
@@ -309,12 +309,12 @@ fn next(revision: Revision) -> Revision {
     Revision(revision.0 + 1)
 }
 
-/// The bytes that a change takes, nearly.
+/// The approximate size of a change in bytes.
 fn weight(change: &RevisionEvents) -> usize {
     change.1.iter().map(event_weight).sum()
 }
 
-/// The bytes that an event takes, nearly.
+/// The approximate size of an event in bytes.
 #[must_use]
 pub fn event_weight(event: &Event) -> usize {
     let pairs = event.kv.iter().chain(&event.prev_kv);

@@ -3,7 +3,7 @@
 //! A [`Reader`](super::Reader) sees held batches only after their commit. Kubernetes reads between
 //! any two writes, so each write would be committed alone, and each commit would empty the readers'
 //! page caches. The writer's own connection sees everything and keeps its cache. But nothing is
-//! applied while it reads, so it gives up on a read that turns out to be long.
+//! applied while that connection reads, so the writer gives up on a read that turns out to be long.
 
 use rusqlite::Connection;
 
@@ -19,7 +19,7 @@ const MOST_KEYS: usize = 2048;
 /// Bytes of values after which a read is long.
 const MOST_BYTES: usize = 1 << 20;
 
-/// Answers a range request from the open transaction of `connection`. `None` for a long read.
+/// Serves a range request from the open transaction of `connection`. `None` for a long read.
 pub(super) fn range(
     connection: &Connection,
     view: View,

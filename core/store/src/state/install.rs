@@ -2,8 +2,8 @@
 //! transaction.
 //!
 //! The usual way is a new file and a rename. In WAL mode that is delicate: the `-wal` and `-shm`
-//! files must belong to the file of that name at every moment, the directory must be synced between
-//! the right two steps, and open connections keep reading the old file. So the received versions go
+//! files must match the database file at every moment, the directory must be synced between the
+//! right two steps, and open connections keep reading the old file. So the received versions go
 //! into a second set of tables in the same database, one transaction for each message. After the
 //! last message, and if the checksum is right, one transaction under `synchronous=FULL` drops the
 //! old tables, renames the new ones, and writes the cluster's tables and the counters. A crash
@@ -41,8 +41,8 @@ const TABLES: [&str; 4] = ["keys", "history", "leases", "lease_keys"];
 /// Longest accepted value, however many messages it comes in.
 pub const LONGEST_VALUE: usize = 16 << 20;
 
-/// A snapshot in reception. It consists of memory and of tables that the next start deletes, so
-/// after a crash the transfer begins again.
+/// A snapshot that is being received. It lives in memory and in tables that the next start deletes,
+/// so after a crash the transfer begins again.
 pub(super) struct Staging {
     head: SnapshotHead,
     records: Records,
@@ -121,7 +121,7 @@ impl State {
         let membership = staging.membership();
         self.connection.check_writable()?;
         self.auth = Arc::new(staging.records.auth.clone());
-        // Before anybody can read the new state.
+        // The new rights are published before anybody can read the new state.
         self.shared_auth.set(&self.auth);
         sqlite::set_synchronous(&self.connection, Synchronous::Full)?;
         let replaced = replace(
@@ -300,7 +300,7 @@ impl Staging {
         Ok(())
     }
 
-    /// The counters of the new state. Those that are local to this node continue from the old
+    /// The counters of the new state. Counters that are local to this node continue from the old
     /// state.
     fn counters(&self, old: &Counters) -> Counters {
         Counters {

@@ -15,7 +15,7 @@ const MOST_KEPT: usize = 4 << 20;
 /// Memory for a cached key, besides the key itself.
 const KEPT_BESIDES: usize = 128;
 
-/// The newest versions, ordered as in the table. The table has those that are not cached.
+/// The newest versions, ordered as in the table. The table has the versions that are not cached.
 #[derive(Default)]
 pub(super) struct InstallCache {
     kept: BTreeMap<Box<[u8]>, KeyVersion>,

@@ -21,7 +21,7 @@ impl End {
     /// The end of the range that a request or a permission names.
     fn new(key: &Bytes, range_end: &Bytes) -> Self {
         if range_end.is_empty() {
-            // The smallest key behind `key`.
+            // The smallest key after `key`.
             Self::Before([&key[..], &[0]].concat().into())
         } else if range_end == OPEN {
             Self::Never

@@ -1,6 +1,6 @@
 //! Leases: an id, a time to live, and the keys that are deleted with it. The leader decides when a
-//! lease expires. Here leases are granted and revoked as the log says, and the time is noted that
-//! the leader has counted.
+//! lease expires. This module grants and revokes leases as the log says, and stores the remaining
+//! time that the leader has counted.
 
 use rusqlite::{Connection, params};
 

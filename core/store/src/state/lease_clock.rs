@@ -1,14 +1,15 @@
 //! When leases expire, by the clock of the leader.
 //!
 //! Only the leader counts, and renewals are not in the log. So a new leader gives a lease its full
-//! time to live again, unless a *checkpoint* in the log says how much is left. The leader writes
-//! one for a long lease that nobody has renewed for a while. Without them, a lease would never
-//! expire in a cluster whose leaders change often. The first renewal after a checkpoint has to take
-//! it back in the log before the client is answered.
+//! time to live again, unless a *checkpoint* in the log says how much is left. The leader writes a
+//! checkpoint for a long lease that nobody has renewed for a while. Without checkpoints, a lease
+//! would never expire in a cluster whose leaders change often. The first renewal after a checkpoint
+//! has to take the checkpoint back in the log before the client gets its response.
 //!
-//! A leader may not last as long as that while. So it also writes checkpoints for the leases that
-//! it has inherited, short ones too, until they are renewed: after a second, and then at
-//! growing intervals. Clients that renew in time cause checkpoints only after a change of leaders.
+//! A leader may be replaced before that interval ends. So a leader also writes checkpoints for the
+//! leases that it has inherited, even short ones, until they are renewed. It writes them after a
+//! second, and then at growing intervals. Clients that renew in time cause checkpoints only after a
+//! change of leaders.
 //!
 //! Time counts only while clients are able to renew. [`LeaseClock::serve`] says how a leader that
 //! was suspended, or that had no quorum, gives the time back.
@@ -24,20 +25,21 @@ use crate::ids::LeaseId;
 use crate::proto::store::LeaseTimeLeft;
 use crate::runtime::Instant;
 
-/// How often the leader makes certain that clients are able to renew.
+/// How often the leader confirms that clients are able to renew.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// After a silence of this length the leader gives time back.
+/// After a stall of this length the leader gives the lost time back to the leases.
 const STANDSTILL: Duration = Duration::from_secs(2);
 
 /// How long a new leader waits with its first checkpoints. Then the interval doubles.
 const FIRST_CHECKPOINT_ROUND: Duration = ROUND;
 
-/// The most inherited leases with an early checkpoint: those that expire first. The renewal of each
-/// waits for a write, and one client may renew thousands of leases, one after the other.
+/// The most inherited leases that get an early checkpoint; the leases that expire first are chosen.
+/// The next renewal of each has to wait for a write, and one client may renew thousands of leases,
+/// one after the other.
 const MOST_EARLY_CHECKPOINTS: usize = 100;
 
-/// The longest interval between checkpoints. Those of one round are one command.
+/// The longest interval between checkpoints. The checkpoints of one round are one command.
 const CHECKPOINT_ROUND: Duration = Duration::from_secs(30);
 
 /// The most time that a lease loses from one checkpoint to the next.
@@ -54,7 +56,7 @@ pub struct LeaseClock {
     by_deadline: BTreeSet<(Instant, LeaseId)>,
     /// The last moment at which clients were certainly able to renew.
     served: Instant,
-    /// When the leader last looked for expired leases. Renewals must not put the next round off,
+    /// When the leader last looked for expired leases. Renewals must not postpone the next round,
     /// because checkpoints are written in rounds.
     last_round: Instant,
     started: Instant,
@@ -65,12 +67,12 @@ pub struct LeaseClock {
 struct Deadline {
     ttl_seconds: i64,
     expires: Instant,
-    /// Its revocation is on the way, so it cannot be renewed any more.
+    /// Whether the lease is being revoked, so that it cannot be renewed any more.
     is_ending: bool,
-    /// An earlier leader granted or renewed it last.
+    /// Whether an earlier leader was the last to grant or renew the lease.
     is_inherited: bool,
     /// The remaining time in the latest checkpoint, which may not be committed yet. The next leader
-    /// starts the lease with it.
+    /// starts the lease with this time.
     checkpoint: Option<Duration>,
 }
 
@@ -106,14 +108,14 @@ pub struct TimeLeft {
 /// The result of renewing a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// It has its full time to live again.
+    /// The lease has its full time to live again.
     Renewed {
         /// The time to live, in seconds.
         ttl_seconds: i64,
-        /// Whether a checkpoint has to be taken back before the client may know.
+        /// Whether a checkpoint has to be taken back before the client gets its response.
         has_checkpoint: bool,
     },
-    /// Its time was over, and its revocation is on the way.
+    /// The lease has expired, and its revocation is in flight.
     Ending,
     /// There is no such lease.
     Unknown,
@@ -145,7 +147,7 @@ impl LeaseClock {
         match change {
             LeaseChange::Granted(lease) => {
                 if self.leases.is_empty() {
-                    // Nobody looked after the clock while there was nothing to renew.
+                    // No rounds ran while there were no leases.
                     self.served = now;
                     self.last_round = now;
                 }
@@ -168,7 +170,8 @@ impl LeaseClock {
                 }
             }
             LeaseChange::Shortened(id) => {
-                // Known already, unless the clock was started after the checkpoint was decided.
+                // The clock knows this checkpoint already, unless it was started after the
+                // checkpoint was proposed.
                 if let Some(lease) = self.leases.get_mut(&id) {
                     lease.checkpoint.get_or_insert(Duration::ZERO);
                 }
@@ -260,7 +263,7 @@ impl LeaseClock {
         over
     }
 
-    /// When the leader has to look after the leases again. `None` if there are none.
+    /// When the leader has to check the leases again. `None` if there are none.
     #[must_use]
     pub fn next_round(&self) -> Option<Instant> {
         let (next_expiry, _) = self.by_deadline.first()?;
@@ -270,10 +273,10 @@ impl LeaseClock {
     /// Notes that clients are able to renew at this moment, because a quorum has confirmed the
     /// leader.
     ///
-    /// If that was last known a while ago, the leader stalled in between: its machine was
-    /// suspended, its disk did not answer, or it had no quorum. Clients were not able to renew, so
-    /// every lease gets the time back. One round of it counts, so that leases expire under a leader
-    /// that is always slow, too.
+    /// If the last confirmation was a while ago, the leader stalled in between: its machine was
+    /// suspended, its disk did not respond, or it had no quorum. Clients were not able to renew, so
+    /// every lease gets the time back. One round of the stall still counts, so that leases also
+    /// expire under a leader that is always slow.
     pub fn serve(&mut self, now: Instant) {
         let silence = now.since(self.served);
         if silence >= STANDSTILL {
@@ -284,7 +287,7 @@ impl LeaseClock {
 
     fn extend_all(&mut self, time: Duration) {
         for (id, lease) in &mut self.leases {
-            // A lease that is being revoked was over before.
+            // A lease that is being revoked had already expired.
             if !lease.is_ending {
                 self.by_deadline.remove(&(lease.expires, *id));
                 lease.expires += time;
@@ -356,7 +359,7 @@ mod tests {
         let mut clock = LeaseClock::start([lease(1, 10)], START);
         assert_eq!(clock.expire(at(10), 9), [LeaseId(1)]);
         assert_eq!(clock.renew(LeaseId(1), at(10)), Renewal::Ending);
-        // The revocation may have failed: it is asked for again, also after a standstill.
+        // The revocation may have failed, so it is requested again, even after a stall.
         clock.serve(at(60));
         assert_eq!(clock.expire(at(60), 9), [LeaseId(1)]);
     }

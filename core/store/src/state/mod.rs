@@ -1,10 +1,10 @@
 //! The state machine: what the replicated log means.
 //!
 //! The code here is pure and synchronous. The same entries lead every replica to the same state and
-//! the same answers, whatever the node, the time, or the way in which entries are batched. So
-//! nothing here reads a clock or draws a random number, and no answer depends on the order of rows
-//! in a table. The state is one SQLite database. [`State`] is its only writer, and any number of
-//! [`Reader`]s see the last commit.
+//! the same responses, whatever the node, the time, or the way in which entries are batched. So
+//! nothing here reads a clock or draws a random number, and no response depends on the order of
+//! rows in a table. The state is one SQLite database. [`State`] is its only writer, and any number
+//! of [`Reader`]s see the last commit.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -31,16 +31,16 @@
 //!
 //! # Durability
 //!
-//! A commit survives the death of the process, but not a power failure. After one, the Raft log
-//! repeats what is missing: it is synced before anything is acknowledged. The node must know how
-//! much of the log it still needs for that. So it makes *durable points*: commits under
-//! `synchronous=FULL`. Their fsync of the write-ahead log covers all earlier commits, whatever
-//! readers are doing. A checkpoint does not promise that, even when it succeeds. The applied id,
-//! read again after such a commit, is [`State::durable_applied`], and the log may be purged up to
-//! it.
+//! A commit survives the death of the process, but not a power failure. After a power failure the
+//! node replays the missing entries from the Raft log, which is synced before anything is
+//! acknowledged. To know how much of the log it still needs for that, the node makes *durable
+//! points*: commits under `synchronous=FULL`. Their fsync of the write-ahead log covers all earlier
+//! commits, whatever readers are doing. A checkpoint does not promise that, even when it succeeds.
+//! The applied id, read again after such a commit, is [`State::durable_applied`], and the log may
+//! be purged up to it.
 //!
 //! A batch can also be *held*: it is applied, and its transaction stays open. The death of the
-//! process undoes it, and the log repeats it.
+//! process undoes a held batch, and the node replays it from the log.
 
 mod alarms;
 mod auth;
@@ -128,11 +128,11 @@ pub struct State {
     /// Batches that are applied and not committed.
     held: Option<HeldTransaction>,
     /// Whether held batches were rolled back. The state is then older than what clients were told.
-    /// It has to be opened again, and the log applied to it.
+    /// The state has to be opened again, and the log replayed.
     lost: bool,
     databases: Databases,
     pins: snapshot_view::Pins,
-    /// A snapshot in reception.
+    /// A snapshot that is being received.
     staging: Option<install::Staging>,
 }
 
@@ -175,7 +175,7 @@ impl State {
     }
 
     /// The last entry that was applied at a durable point of this run. The commits of an earlier
-    /// run may be in the operating system's memory only, so it counts after
+    /// run may be in the operating system's memory only, so they count only after
     /// [`State::make_durable`].
     #[must_use]
     pub fn durable_applied(&self) -> Option<LogId> {
@@ -258,12 +258,13 @@ impl State {
         committed
     }
 
-    /// Answers a short range request from the held batches, without a commit. `None` if nothing is
-    /// held or the read is long. A [`Reader`] has to answer then.
+    /// Serves a short range request from the held batches, without a commit. `None` if nothing is
+    /// held or the read is long. A [`Reader`] has to serve the request then.
     ///
     /// # Errors
-    /// Those of [`Reader::range`]. SQLite may roll a transaction back when a read fails. So after
-    /// an error of the database the batches are lost, as after a failed [`State::commit_held`].
+    /// The errors of [`Reader::range`]. SQLite may roll a transaction back when a read fails. So
+    /// after an error of the database the batches are lost, as after a failed
+    /// [`State::commit_held`].
     pub fn range_held(
         &mut self,
         request: &RangeRequest,
@@ -283,7 +284,7 @@ impl State {
         answer
     }
 
-    /// Rolls the held batches back. The log has them.
+    /// Rolls the held batches back. The log still has their entries.
     fn lose(&mut self, held: HeldTransaction) {
         self.held = None;
         self.lost = true;
@@ -299,8 +300,8 @@ impl State {
         Ok(())
     }
 
-    /// Makes everything durable that is applied. To be called before Raft starts, which purges its
-    /// log up to there, and before a snapshot gets its name.
+    /// Makes everything applied durable. Call this before Raft starts, because Raft purges its log
+    /// up to the applied entry, and before reporting a snapshot to Raft.
     pub fn make_durable(&mut self) -> Result<Option<LogId>, StateError> {
         self.commit_held()?;
         self.durable = durable_point(&self.connection, &mut self.counters)?;
@@ -388,7 +389,7 @@ fn durable_point(
 
 impl Drop for State {
     fn drop(&mut self) {
-        // Nothing was promised about batches that are only held.
+        // A failure is harmless: the log has the entries of held batches.
         let _ = self.commit_held();
     }
 }

@@ -6,9 +6,9 @@ use crate::ids::Revision;
 /// at most, but one delete can cover the whole keyspace.
 const SUB_BITS: u32 = 22;
 
-/// The position of a version in history: its revision, and its number within that revision. It is
-/// one integer, so history is a table clustered by it, and everything up to a revision is a range
-/// of ids.
+/// The position of a version in history: its revision, and its number within that revision. A
+/// position is one integer, so the history table is clustered by it, and everything up to a
+/// revision is a range of ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position(pub i64);
 

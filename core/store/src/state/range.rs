@@ -40,16 +40,16 @@ impl View {
     }
 }
 
-/// Whether an answer says how many keys the range has in all, beyond the limit.
+/// Whether a response says how many keys the range has in all, beyond the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Total {
-    /// It does, as etcd's answers do. That takes a look at each key of the range.
+    /// The response has the total, as in etcd. Counting visits each key of the range.
     Counted,
-    /// It says 0.
+    /// The response says 0.
     Unknown,
 }
 
-/// Answers a range request. The connection must be in a transaction.
+/// Serves a range request. The connection must be in a transaction.
 pub(super) fn range(
     connection: &Connection,
     view: View,
@@ -74,8 +74,8 @@ pub(super) fn range(
         limit if limit > 0 && !needs_all(request) => rows_for_limit(limit),
         _ => usize::MAX,
     };
-    // Count the whole range in the first slice, before later writes can change it. Versions of the
-    // past have to be looked at one by one.
+    // Count the whole range in the first slice, before later writes can change it. A read of a past
+    // revision has to count the versions one by one.
     let counted = match total {
         Total::Unknown if !request.count_only => Some(0),
         _ if keep < usize::MAX && !is_past => Some(slices.count(connection, &bounds, revision)?),
@@ -147,9 +147,9 @@ const POINT: &str = "SELECT head, created, version, lease, jump, steps,
         (SELECT value FROM history WHERE position = head), (SELECT revision FROM mark)
      FROM keys WHERE key = ?1 AND version > 0";
 
-/// Answers the most common read: one existing key at the current revision. It is a single statement
+/// Serves the most common read: one existing key at the current revision. It is a single statement
 /// and needs no transaction. Returns `None` for every other read and for a missing key, and
-/// [`range`] answers then.
+/// [`range`] serves those.
 ///
 /// The statement has no join, because SQLite plans a join by the bound values and prepares the
 /// statement again for each execution. That would quadruple the cost of the read.
@@ -193,8 +193,9 @@ pub(super) fn check_revision(view: View, revision: i64) -> Result<(), Rejection>
     }
 }
 
-/// Whether the limit applies only after all versions are read. That is not so for a sort target
-/// without a sort order: there etcd takes the first keys up to the limit and then sorts these.
+/// Whether the limit applies only after all versions are read. That is not the case for a sort
+/// target without a sort order: there etcd takes the first keys up to the limit and then sorts
+/// these.
 fn needs_all(request: &RangeRequest) -> bool {
     let by_key_upwards =
         request.sort_target() == SortTarget::Key && request.sort_order() == SortOrder::Ascend;
@@ -391,7 +392,7 @@ mod tests {
             prop_assert_eq!(sliced.unwrap(), whole);
         }
 
-        /// Whoever does not need the total gets the same keys.
+        /// A read without the total returns the same keys.
         #[test]
         fn an_uncounted_read_returns_the_same_keys(
             before in changes(0..40),

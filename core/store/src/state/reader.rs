@@ -25,7 +25,7 @@ use crate::runtime::WallTime;
 use crate::storage::sqlite::{DatabaseConnection, Databases};
 
 /// Keys or values that a read handles in one transaction. That takes some milliseconds, and the
-/// write-ahead log can wait for so long.
+/// write-ahead log can wait that long.
 const SLICE: usize = 4096;
 
 /// The bounds of a page of [`Reader::changes`].
@@ -160,7 +160,7 @@ impl Reader {
         &self.connection
     }
 
-    /// Answers a range request at the revision that it asks for. The header has the current
+    /// Serves a range request at the revision that it asks for. The header has the current
     /// revision.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         self.range_with(request, Total::Counted)
@@ -350,8 +350,8 @@ impl Reader {
         Ok(statement.query_row([id.0], Lease::from_row).optional()?)
     }
 
-    /// Leases that keys belong to and that do not exist. There are none, unless the state came from
-    /// another program.
+    /// Leases that keys are attached to but that do not exist. There are none, unless the state
+    /// came from another program.
     pub fn missing_leases(&self) -> Result<Vec<LeaseId>, StateError> {
         let mut statement = self.connection.prepare(
             "SELECT DISTINCT lease FROM lease_keys WHERE lease NOT IN (SELECT id FROM leases)",
@@ -394,8 +394,8 @@ impl Reader {
         Ok((sized.bytes, sized.in_use))
     }
 
-    /// Runs several statements on the same commit. They must be short, because the write-ahead log
-    /// has to keep everything that a reader sees.
+    /// Runs several statements on the same commit. The statements must be short, because the
+    /// write-ahead log has to keep everything that a reader sees.
     pub(super) fn at_one_state<T, E>(
         &self,
         read: impl FnOnce(&Connection) -> Result<T, E>,

@@ -1,4 +1,4 @@
-//! The answers to log entries.
+//! The responses to log entries.
 
 use prost::Message as _;
 
@@ -9,7 +9,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::store::Member;
 
-/// The answer to one log entry. Headers have only the revision, because the node and the term are
+/// The response to one log entry. Headers have only the revision, because the node and the term are
 /// not part of the state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
@@ -21,7 +21,7 @@ pub enum Response {
     DeleteRange(DeleteRangeResponse),
     /// A transaction took one of its branches.
     Txn(TxnResponse),
-    /// A transaction or a delete ran, and its answer is too large to be sent.
+    /// A transaction or a delete ran, and its response is too large to be sent.
     AnswerTooLarge,
     /// History up to a revision is compacted.
     Compact(CompactionResponse),
@@ -49,7 +49,7 @@ impl Response {
     }
 }
 
-/// The answer to a command about the cluster.
+/// The response to a command about the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SystemResponse {
     /// The command was executed.

@@ -326,7 +326,7 @@ fn add_values(
     for FoundVersion { key, version } in found.take(slices.rows) {
         let stored = stored_value(connection, handle.take(), version.head)?;
         if stored.len() > LONGEST_ANSWER {
-            // Only damage states such a length.
+            // Only a damaged row can have such a length.
             return Err(missing(version.head).into());
         }
         sealed.resize(stored.len(), 0);
@@ -353,7 +353,8 @@ fn stored_value<'c>(
         None => connection.blob_open(MAIN_DB, c"history", c"value", position.0, true),
     };
     opened.map_err(|error| match error.sqlite_error_code() {
-        // SQLite has only its general code for a missing row, and for one without a blob.
+        // SQLite reports only its generic error code for a missing row, and for a row without a
+        // blob.
         Some(ErrorCode::Unknown) => missing(position),
         _ => error.into(),
     })

@@ -85,7 +85,8 @@ macro_rules! keyspace_tables {
     };
 }
 
-/// Adds what the last checkpoint left of a lease's time, in seconds. NULL is the whole time.
+/// Adds the column for the remaining time in a lease's last checkpoint, in seconds. NULL means the
+/// whole time.
 macro_rules! lease_checkpoints {
     ($prefix:literal) => {
         concat!(
@@ -156,8 +157,8 @@ const FORMAT_1: &str = concat!(
 "
 );
 
-/// The users of the etcd API. Each row is an encoded message of store.proto with a checksum behind
-/// it, as in the cluster's tables.
+/// The users of the etcd API. Each row is an encoded message of store.proto followed by a checksum,
+/// as in the cluster's tables.
 const FORMAT_2: &str = "
     -- One row.
     CREATE TABLE auth (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;

@@ -2,9 +2,9 @@
 //! has.
 //!
 //! Building a snapshot copies nothing, because the state database is the snapshot. When another
-//! node needs one, the messages are read while they are sent, each in a short transaction, from a
-//! [view](super::snapshot_view) of the state at one entry. A slow follower delays neither writes
-//! nor checkpoints, only the sweep behind compaction.
+//! node needs a snapshot, the messages are read while they are sent, each in a short transaction,
+//! from a [view](super::snapshot_view) of the state at one entry. A slow follower delays neither
+//! writes nor checkpoints, only the sweep that follows compaction.
 
 use std::collections::VecDeque;
 
@@ -119,7 +119,7 @@ impl SnapshotReader {
     }
 }
 
-/// Numbers the messages of a stream, and sums up what its end says of them.
+/// Numbers the chunks, and keeps the totals for the final chunk.
 #[derive(Default)]
 pub struct SnapshotEncoder {
     sequence: u64,
@@ -257,7 +257,8 @@ fn first_contents(view: &SnapshotView) -> Vec<Content> {
     contents
 }
 
-/// Groups records of any size, so that each group fits one message. A single one may be larger.
+/// Groups records of any size, so that each group fits one message. A single record may be larger
+/// than a message.
 fn grouped<M: Message>(records: impl Iterator<Item = M>) -> Vec<Vec<M>> {
     let (mut groups, mut bytes) = (Vec::<Vec<M>>::new(), 0);
     for record in records {

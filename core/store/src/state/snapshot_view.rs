@@ -1,9 +1,9 @@
 //! A view of the state at one applied entry, read in many short transactions.
 //!
 //! History only grows at its end, so the versions up to a position can be read page by page while
-//! writes continue. Only the sweep behind compaction deletes versions, and it waits while a [`Pin`]
-//! exists. Members, tokens, leases and users have no versions. They are few, and are read in the
-//! first transaction.
+//! writes continue. Only the sweep that follows compaction deletes versions, and it waits while a
+//! [`Pin`] exists. Members, tokens, leases and users have no versions. They are few, and are read
+//! in the first transaction.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,7 @@
 //! Commands that free disk space.
 //!
-//! A node with a nearly full disk refuses writes, but not those that free space. Deletion frees it
-//! only after compaction and takes some before: each deleted key gets one more version.
+//! A node with a nearly full disk refuses writes, except those that free space. A deletion frees
+//! space only after compaction, and first takes some: each deleted key gets one more version.
 
 use rusqlite::Connection;
 
@@ -21,9 +21,9 @@ const COPIES_OF_KEY: u64 = 4;
 /// may change pages of its own.
 const BYTES_PER_LEASE_KEY: u64 = 16 << 10;
 
-/// Whether a command writes no value, so that the state is smaller after the next compaction. Also
-/// commands that must work on a full disk, and change a few bytes at most: checkpoints of leases
-/// and alarms.
+/// Whether a command writes no value, so that the state is smaller after the next compaction. It is
+/// also true for commands that must work on a full disk and change a few bytes at most: lease
+/// checkpoints and alarms.
 #[must_use]
 pub fn frees_space(command: &Command) -> bool {
     command.body.as_ref().is_some_and(frees)
@@ -59,7 +59,8 @@ fn only_deletes(operation: &RequestOp) -> bool {
 }
 
 impl Reader {
-    /// Bytes of disk that a command takes which [frees space](frees_space), at most.
+    /// An upper bound of the disk space that a command needs while it [frees space](frees_space),
+    /// in bytes.
     ///
     /// # Errors
     /// When the keys cannot be counted.
@@ -172,7 +173,7 @@ mod tests {
         std::fs::metadata(file).unwrap().len()
     }
 
-    /// Applies commands in one transaction and answers how many bytes that has written.
+    /// Applies commands in one transaction and returns how many bytes that has written.
     fn apply(directory: &tempfile::TempDir, state: &mut State, bodies: Vec<Body>) -> u64 {
         let before = wal_bytes(directory);
         let applied = state.applied().log_id.map_or(0, |id| id.index);

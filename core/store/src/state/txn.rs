@@ -60,7 +60,7 @@ impl Change<'_, '_> {
         Ok(Path { succeeded, nested })
     }
 
-    /// Checks the operations in their order, so that the first mistake decides about the error.
+    /// Checks the operations in their order, so that the first mistake determines the error.
     fn check(&mut self, operations: &[&Request]) -> Result<(), Failure> {
         let mut deletes = Vec::new();
         for operation in operations {
@@ -129,7 +129,7 @@ impl Change<'_, '_> {
                 response: Some(response),
             });
         }
-        // etcd leaves the header of a nested answer empty. The caller fills the outermost one.
+        // etcd leaves the header of a nested response empty. The caller fills the outermost one.
         Ok(TxnResponse {
             header: Some(ResponseHeader::default()),
             succeeded: path.succeeded,

@@ -1,8 +1,8 @@
 //! Checks of a request that need no data: pure functions of its bytes.
 //!
 //! The server calls them before it proposes a command, so that a bad request costs the cluster
-//! nothing. They are called again when the command is applied, because the log must be harmless
-//! whoever wrote to it.
+//! nothing. The state machine calls them again, because an entry must be harmless no matter who
+//! proposed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -23,7 +23,7 @@ pub const TXN_OPERATIONS: usize = 128;
 /// keyspace while every node waits.
 pub(super) const NESTED_OPERATIONS: usize = 4096;
 /// Most levels of nested transactions, with the outermost. Each level is two levels of protobuf
-/// messages, and a decoder accepts a hundred with the envelopes of the command and its answer. A
+/// messages, and a decoder accepts a hundred with the envelopes of the command and its response. A
 /// command with more levels could be written to the log and never be read again. etcd has no such
 /// limit.
 pub(super) const NESTED_TRANSACTIONS: usize = 32;
@@ -183,7 +183,7 @@ impl<'r> Touched<'r> {
     }
 }
 
-/// A set of single keys and of ranges, which finds a key without a look at each range.
+/// A set of single keys and of ranges, which finds a key without scanning all ranges.
 #[derive(Default)]
 struct Ranges<'r> {
     single: BTreeSet<&'r [u8]>,
@@ -193,8 +193,8 @@ struct Ranges<'r> {
 
 impl<'r> Ranges<'r> {
     /// Adds a deleted range in the way in which etcd compares it with puts. etcd takes an end of
-    /// one zero byte literally here, so a delete of all keys from one on collides with no put, and
-    /// both happen in their order.
+    /// one zero byte literally here, so a delete of all keys from a given key on collides with no
+    /// put, and both happen in their order.
     fn add(&mut self, request: &'r DeleteRangeRequest) {
         if request.range_end.is_empty() {
             self.single.insert(&request.key);
@@ -234,7 +234,7 @@ impl<'r> Ranges<'r> {
 }
 
 /// Collects the deletes of this level, then the nested transactions, then the puts of this level.
-/// etcd has the same order, and it decides which collisions are overlooked: a put in one nested
+/// etcd uses the same order, which decides which collisions are overlooked: a put in one nested
 /// transaction and a delete in the next.
 fn touched(operations: &[RequestOp]) -> Result<Touched<'_>, Rejection> {
     let mut all = Touched::default();

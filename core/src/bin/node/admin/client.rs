@@ -12,7 +12,8 @@ use tonic::{Code, Status};
 use super::path::SocketPath;
 use crate::exit::{Context, Exit, Failure};
 
-/// Longer than a node needs for a request that the whole cluster has to commit, removals included.
+/// The timeout of a response. It is longer than any request that the cluster has to commit,
+/// removals included.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(60);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 

@@ -25,7 +25,7 @@ use crate::exit::{Context, Exit, Failure};
 const MOST_CONNECTIONS: usize = 32;
 /// Requests hold only a few strings.
 const MESSAGE_BYTES: usize = 64 * 1024;
-/// The longest life of a connection. Commands ask one question each; `--wait-ready` connects again.
+/// The longest life of a connection. Each command makes one call; `--wait-ready` connects again.
 const CONNECTION_LIFE: Duration = Duration::from_secs(120);
 
 /// Serves commands until the process ends. The socket file stays behind, and the next start
@@ -46,7 +46,7 @@ fn listen(path: &SocketPath) -> io::Result<UnixListener> {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             // The data directory is locked, so a socket file of an earlier process can be replaced.
             // Root may have started that process, and then this user may not connect. A socket that
-            // still answers is left alone.
+            // still responds is left alone.
             match StdUnixStream::connect(&short).map_err(|error| error.kind()) {
                 Err(io::ErrorKind::ConnectionRefused | io::ErrorKind::PermissionDenied) => {
                     std::fs::remove_file(&short)?;
@@ -114,7 +114,8 @@ mod tests {
 
     use super::*;
 
-    /// Root may connect to every socket, so this shows the second case to other users only.
+    /// Root may connect to every socket, so the second case is tested only when another user runs
+    /// this.
     #[tokio::test]
     async fn socket_of_an_earlier_process_is_replaced_also_if_it_was_another_users() {
         let data_dir = tempfile::tempdir().unwrap();

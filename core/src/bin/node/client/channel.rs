@@ -36,14 +36,15 @@ impl Channel {
             .await
             .context(Exit::Unreachable, &what)?
             .context(Exit::Unreachable, &what)?;
-        // Requests are small and wait for their answers. Nagle's algorithm would add to the
+        // Requests are small and wait for their responses. Nagle's algorithm would add to the
         // measured latency.
         stream.set_nodelay(true).context(Exit::Failed, &what)?;
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .handshake(TokioIo::new(stream))
             .await
             .context(Exit::Unreachable, &what)?;
-        // Every request on the connection gets its error, so the error is dropped here.
+        // Every request on the connection gets the connection's error, so the error is dropped
+        // here.
         tokio::spawn(async { drop(connection.await) });
         let origin = format!("http://{endpoint}")
             .parse()

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 pub(super) enum Outcome {
     /// Acknowledged. The write must exist for ever.
     Acknowledged,
-    /// No answer, or an error. The write may exist or not.
+    /// No response, or an error. The write may exist or not.
     Unknown,
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Content {
 
 impl Content {
     /// Reads all pages at one revision. The first page is a linearizable read, so the node has
-    /// applied every acknowledged write before it answers.
+    /// applied every acknowledged write before it responds.
     pub(super) async fn read(endpoint: &Endpoint) -> Result<Self, Failure> {
         let what = format!("reading back from {endpoint}");
         let channel = Channel::connect(endpoint).await?;

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 pub(super) const PREFIX: &str = "/demo/";
 /// A client that waited this long asks another node. The outcome of its write stays unknown.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
-/// The pause before the next node is tried. The nodes may be electing a leader.
+/// The backoff before the next node is tried. The nodes may be electing a leader.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The running clients.
@@ -71,8 +71,8 @@ impl Writer {
         }
     }
 
-    /// Writes until a write fails or is not answered. The client never retries a write, because the
-    /// write may have taken effect.
+    /// Writes until a write fails or gets no response. The client never retries a write, because
+    /// the write may have taken effect.
     async fn write_to(&self, channel: &Channel, number: &mut u64) {
         let mut kv = channel.kv();
         while !self.stop.load(Ordering::Relaxed) {

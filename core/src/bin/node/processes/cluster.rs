@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// How long a cluster may take until it serves. A cold disk is slow.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// How long one question to a node may take. The next question may find a leader.
+/// The timeout of one request to a node. A later request may find a leader.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 /// Written to check that writes work. No load uses this prefix.
@@ -51,8 +51,8 @@ impl Cluster {
         for index in 0..size {
             cluster.spawn(index)?;
             if matches!(cluster.program, Program::Quorate(_)) {
-                // A node of ours joins through one that serves. Nodes of etcd find one another only
-                // when all have started.
+                // A Quorate node joins through a node that serves. Nodes of etcd find one another
+                // only when all have started.
                 cluster.serving(index).await?;
             }
         }
@@ -160,7 +160,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The position of the leader, as soon as one of the running nodes says that it is.
+    /// The position of the leader, as soon as one of the running nodes reports itself as the
+    /// leader.
     pub(crate) async fn leader(&self) -> Result<usize, Failure> {
         let start = Instant::now();
         loop {
@@ -184,7 +185,7 @@ impl Cluster {
         }
     }
 
-    /// The status of the node at `index`, if it answers.
+    /// The status of the node at `index`, if it responds.
     pub(crate) async fn status(&self, index: usize) -> Option<StatusResponse> {
         let channel = Channel::connect(&self.places[index].endpoint())
             .await

@@ -38,7 +38,7 @@ fn seen(reply: &StatusReply) -> Answer {
     }
 }
 
-/// The answer when the node runs but no leader can be asked.
+/// The response when the node runs but no leader can be asked.
 fn unseen(status: &Status) -> Answer {
     let reason = status.message();
     Answer {

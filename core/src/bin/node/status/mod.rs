@@ -1,12 +1,12 @@
 //! `quorate status`: shows whether the cluster is well and how many more failures it survives.
 //!
 //! By default the command asks this machine's node, which asks the leader. Only the leader knows
-//! which members answer and which have caught up with the log. With `--endpoints` the command asks
-//! the named nodes like any client, and shows which of them answer *from here*.
+//! which members respond and which have caught up with the log. With `--endpoints` the command asks
+//! the named nodes like any client, and shows which of them respond *from here*.
 //!
 //! * `local`: the cluster as its leader sees it, asked through this machine's node
 //! * `remote`: the cluster as a client sees it
-//! * `view`: the answers of the nodes, and what follows from them
+//! * `view`: the responses of the nodes, and what follows from them
 //! * `yaml`: prints JSON as YAML
 
 mod local;

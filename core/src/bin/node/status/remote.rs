@@ -60,7 +60,7 @@ async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
     let what = format!("asking {endpoint} for the members");
     let channel = Channel::connect(endpoint).await?;
     let mut cluster = ClusterClient::with_origin(channel.clone(), channel.origin());
-    // Serializable, so that a cluster without a quorum can answer.
+    // Serializable, so that a cluster without a quorum can respond.
     let request = cluster.member_list(MemberListRequest {
         linearizable: false,
     });
@@ -73,7 +73,7 @@ async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
         .members)
 }
 
-/// The member's status, from the first of its addresses that answers.
+/// The member's status, from the first of its addresses that responds.
 async fn answer_of(member: &Member) -> Option<StatusResponse> {
     for url in &member.client_ur_ls {
         let answer = async {

@@ -1,4 +1,4 @@
-//! The answers of the nodes, and what follows from them.
+//! The responses of the nodes, and what follows from them.
 
 use quorate::proto::etcdserverpb::{Member, StatusResponse};
 use serde::Serialize;
@@ -39,13 +39,13 @@ struct NodeView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum State {
-    /// Answers, and is the leader.
+    /// The node responds, and is the leader.
     Leads,
-    /// Answers, and knows a leader.
+    /// The node responds, and knows a leader.
     Follows,
-    /// Answers, and knows no leader.
+    /// The node responds, and knows no leader.
     Leaderless,
-    /// Does not answer.
+    /// The node does not respond.
     Silent,
 }
 
@@ -177,7 +177,7 @@ impl NodeView {
 }
 
 impl State {
-    /// Whether the node counts towards a quorum: it answers and knows a leader.
+    /// Whether the node counts towards a quorum: it responds and knows a leader.
     fn is_well(self) -> bool {
         matches!(self, Self::Leads | Self::Follows)
     }
