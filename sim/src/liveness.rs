@@ -35,7 +35,7 @@ pub struct NodeStatus {
     /// The members that the node knows, each with its role.
     pub members: Vec<(u64, i32)>,
     /// Why the node does not write, if it does not.
-    pub impairment: Option<String>,
+    pub problem: Option<String>,
     /// The digest of the node's state, with the index up to which it covers the log. Nothing if the
     /// node was not asked or did not respond.
     pub digest: Option<(u64, String)>,
@@ -74,8 +74,8 @@ impl fmt::Display for NodeStatus {
             let role = role.trim_start_matches("ROLE_").to_lowercase();
             write!(f, " {id:x} {role}")?;
         }
-        match &self.impairment {
-            Some(impairment) => write!(f, ", impairment: {impairment}"),
+        match &self.problem {
+            Some(problem) => write!(f, ", problem: {problem}"),
             None => Ok(()),
         }
     }
@@ -106,7 +106,7 @@ pub enum NotYet {
     /// changed.
     MembersDiffer(HostId, HostId),
     /// A node does not write, for this reason.
-    Impairment(HostId, String),
+    Problem(HostId, String),
     /// A node is in a joint configuration.
     Joint(HostId),
     /// A node has not applied an entry that another node has applied.
@@ -143,7 +143,7 @@ impl fmt::Display for NotYet {
             Self::MembersDiffer(one, other) => {
                 write!(f, "{one} and {other} know different members")
             }
-            Self::Impairment(host, why) => write!(f, "{host} does not write: {why}"),
+            Self::Problem(host, why) => write!(f, "{host} does not write: {why}"),
             Self::Joint(host) => write!(f, "{host} is in a joint configuration"),
             Self::Behind {
                 host,
@@ -178,8 +178,8 @@ pub fn converged(nodes: &[NodeStatus], wanted: u64) -> Result<(), NotYet> {
         if node.presence != Presence::Up {
             return Err(NotYet::NotUp(host, node.presence.clone()));
         }
-        if let Some(impairment) = &node.impairment {
-            return Err(NotYet::Impairment(host, impairment.clone()));
+        if let Some(problem) = &node.problem {
+            return Err(NotYet::Problem(host, problem.clone()));
         }
         if node.leader.is_none() {
             return Err(NotYet::NoLeader(host));
@@ -247,7 +247,7 @@ mod tests {
             voters: 3,
             joint: false,
             members: vec![(1, 1), (2, 1), (3, 1)],
-            impairment: None,
+            problem: None,
             digest: Some((50, "d".to_owned())),
         }
     }
@@ -287,7 +287,7 @@ mod tests {
             })
         );
         assert!(
-            with(|node| node.impairment = Some("full".to_owned()))
+            with(|node| node.problem = Some("full".to_owned()))
                 .unwrap_err()
                 .to_string()
                 .contains("full")

@@ -68,11 +68,11 @@ async fn say<B: Backend>(
         success: vec![operation(Request::RequestPut(put))],
         failure: Vec::new(),
     };
-    let answer = txn(backend, request).await?;
-    if !answer.succeeded {
+    let response = txn(backend, request).await?;
+    if !response.succeeded {
         return Err(Status::unknown(NOT_LEADER));
     }
-    Ok(answer.header)
+    Ok(response.header)
 }
 
 pub(super) async fn proclaim<B: Backend>(

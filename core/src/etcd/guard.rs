@@ -188,12 +188,12 @@ impl<B: Backend> Backend for Guarded<B> {
     async fn range(&self, request: RangeRequest, total: Total) -> Result<RangeResponse, ReadError> {
         let (key, end) = (request.key.clone(), request.range_end.clone());
         let checked = self.check(|rights| rights.read(&key, &end))?;
-        let answer = self.backend.range(request, total).await?;
+        let response = self.backend.range(request, total).await?;
         if !Arc::ptr_eq(&checked, &self.backend.auth()) {
             // The right may have been revoked before some of the data in the response was written.
             self.check(|rights| rights.read(&key, &end))?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn current_revision(&self) -> Result<Revision, ReadError> {

@@ -71,10 +71,10 @@ pub(super) async fn alarm<B: Backend>(
             member_id,
             alarm: wanted.into(),
         };
-        let answers = request.action() == AlarmAction::Activate && wanted != AlarmType::None
+        let is_listed = request.action() == AlarmAction::Activate && wanted != AlarmType::None
             || alarms.contains(&changed);
         propose(backend, Body::Alarm(request)).await?;
-        alarms = Vec::from_iter(answers.then_some(changed));
+        alarms = Vec::from_iter(is_listed.then_some(changed));
     }
     Ok(AlarmResponse {
         header: header(backend, backend.revision()),

@@ -136,12 +136,12 @@ async fn read<B: Backend>(
     request: RangeRequest,
 ) -> Result<(Option<KeyValue>, Revision), Status> {
     backend.read_barrier().await.map_err(EtcdError::from)?;
-    let answer = backend
+    let response = backend
         .range(request, Total::Unknown)
         .await
         .map_err(read_failed)?;
-    let revision = answer.header.map_or(0, |header| header.revision);
-    Ok((answer.kvs.into_iter().next(), Revision(revision)))
+    let revision = response.header.map_or(0, |header| header.revision);
+    Ok((response.kvs.into_iter().next(), Revision(revision)))
 }
 
 /// The key that a range of one key has found.
@@ -222,11 +222,15 @@ impl<B: Backend> Place<B> {
                 owner,
             ],
         };
-        let answer = txn(backend.as_ref(), request).await?;
-        let mut found = answer.responses.into_iter().filter_map(found);
-        let existing = if answer.succeeded { None } else { found.next() };
+        let response = txn(backend.as_ref(), request).await?;
+        let mut found = response.responses.into_iter().filter_map(found);
+        let existing = if response.succeeded {
+            None
+        } else {
+            found.next()
+        };
         let is_first = found.next().is_some_and(|owner| owner.key == key);
-        let modified = answer.header.map_or(0, |header| header.revision);
+        let modified = response.header.map_or(0, |header| header.revision);
         let (revision, value) = match existing {
             Some(existing) => (existing.create_revision, existing.value),
             None => (modified, value),
@@ -238,7 +242,7 @@ impl<B: Backend> Place<B> {
             revision,
             modified,
             lease,
-            header: answer.header,
+            header: response.header,
             is_first,
             is_kept: false,
         };

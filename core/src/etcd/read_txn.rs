@@ -72,7 +72,7 @@ pub(super) async fn serve<B: Backend>(
         match at(backend, &request, revision).await {
             Err(ReadError::Rejected(Rejection::Compacted)) if !asks_for_old(&request) => {}
             Ok(None) => return Err(Status::resource_exhausted(TOO_LONG)),
-            Ok(Some(answer)) => return Ok(answer),
+            Ok(Some(response)) => return Ok(response),
             Err(error) => return Err(read_failed(error)),
         }
     }

@@ -92,8 +92,8 @@ pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
 /// Whether a member of the cluster responds at one of these addresses.
 pub async fn is_answered(view: &MemberView, addresses: &[String]) -> bool {
     let pins = pins(view);
-    let answer = greet(addresses, view.cluster, &pins, NodeId(0));
-    answer.await.is_some()
+    let response = greet(addresses, view.cluster, &pins, NodeId(0));
+    response.await.is_some()
 }
 
 /// The hashes of the keys of the CAs that a view trusts.

@@ -157,7 +157,7 @@ impl Inviter {
     /// Builds the response from the signed admission. `admitted` is `None` when signing failed.
     pub fn signed(&self, admitted: Option<Admitted>) -> Box<SubmitReply> {
         match admitted {
-            Some(admitted) => answer(Outcome::Admitted(admitted)),
+            Some(admitted) => reply(Outcome::Admitted(admitted)),
             None => try_again(NO_SIGNING_KEY),
         }
     }
@@ -392,7 +392,7 @@ fn words(rejection: &Rejection) -> (Refusal, &'static str) {
 }
 
 fn refused(why: Refusal, text: &str) -> Box<SubmitReply> {
-    answer(Outcome::Refused(Refused {
+    reply(Outcome::Refused(Refused {
         why: why.into(),
         text: text.to_owned(),
     }))
@@ -401,13 +401,13 @@ fn refused(why: Refusal, text: &str) -> Box<SubmitReply> {
 /// Nothing was decided: the joiner asks again.
 #[must_use]
 pub fn try_again(text: &str) -> Box<SubmitReply> {
-    answer(Outcome::TryAgain(TryAgain {
+    reply(Outcome::TryAgain(TryAgain {
         text: text.to_owned(),
         after_ms: PAUSE_MS,
     }))
 }
 
-fn answer(outcome: Outcome) -> Box<SubmitReply> {
+fn reply(outcome: Outcome) -> Box<SubmitReply> {
     Box::new(SubmitReply {
         outcome: Some(outcome),
     })

@@ -33,8 +33,8 @@ use crate::tls::{PeerIdentity, PrivateKey, Validity, name, request};
 
 /// The most ids that a join tries. Ids are random, so repeated collisions are no coincidence.
 const MOST_DRAWS: u32 = 3;
-const FIRST_REST: Duration = Duration::from_millis(500);
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The node as it wants to be in the member table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,7 +250,7 @@ pub struct Joiner {
     /// Whether a request may have been carried out.
     asked: bool,
     position: usize,
-    rest: Duration,
+    backoff: Duration,
     exporter: Exporter,
     problems: Vec<(Address, String)>,
 }
@@ -267,7 +267,7 @@ impl Joiner {
             draws: 0,
             asked: false,
             position: 0,
-            rest: FIRST_REST,
+            backoff: FIRST_BACKOFF,
             exporter: [0; 32],
             problems: Vec::new(),
         }
@@ -294,7 +294,7 @@ impl Joiner {
                 self.enter(State::Greeting, Effect::SendHello)
             }
             (State::Greeting, Input::Hello { hello, now }) => self.ask(&hello, now),
-            (State::Asking, Input::Answered { reply, now }) => self.answered(reply, now),
+            (State::Asking, Input::Answered { reply, now }) => self.on_reply(reply, now),
             (State::Connecting | State::Greeting | State::Asking, Input::Broken { reason }) => {
                 self.next_address(reason)
             }
@@ -398,7 +398,7 @@ impl Joiner {
         }
     }
 
-    fn answered(&mut self, reply: SubmitReply, now: WallTime) -> Vec<Effect> {
+    fn on_reply(&mut self, reply: SubmitReply, now: WallTime) -> Vec<Effect> {
         match reply.outcome {
             Some(Outcome::Admitted(admitted)) => match self.check(&admitted) {
                 // The member that signed need not be the one that said hello. Other nodes would
@@ -406,7 +406,7 @@ impl Joiner {
                 Ok(membership) => {
                     let validity = Validity::of(&membership.certificate).ok();
                     match validity.and_then(|validity| validity.not_good_yet(now)) {
-                        Some(why) => self.ask_later(why, LONGEST_REST),
+                        Some(why) => self.ask_later(why, LONGEST_BACKOFF),
                         None => self.enter(State::Storing, Effect::Store(Box::new(membership))),
                     }
                 }
@@ -428,7 +428,7 @@ impl Joiner {
                 self.fail(JoinFailure::Refused { why, text })
             }
             Some(Outcome::TryAgain(later)) => {
-                let pause = Duration::from_millis(later.after_ms).min(LONGEST_REST);
+                let pause = Duration::from_millis(later.after_ms).min(LONGEST_BACKOFF);
                 self.ask_later(later.text, pause)
             }
             None => self.next_address("an empty answer".to_owned()),
@@ -497,9 +497,9 @@ impl Joiner {
         if !self.position.is_multiple_of(self.line.addresses.len()) {
             return self.connect();
         }
-        let rest = self.rest;
-        self.rest = (self.rest * 2).min(LONGEST_REST);
-        self.enter(State::BackingOff, Effect::Rest(rest))
+        let backoff = self.backoff;
+        self.backoff = (self.backoff * 2).min(LONGEST_BACKOFF);
+        self.enter(State::BackingOff, Effect::Rest(backoff))
     }
 
     fn problem(&mut self, reason: String) {
@@ -510,11 +510,11 @@ impl Joiner {
 
     fn out_of_time(&mut self, problem: Option<String>) -> Vec<Effect> {
         // The last call was cut short, so an earlier response of the same member says more.
-        let has_answered = self
+        let has_responded = self
             .problems
             .iter()
             .any(|(other, _)| other == self.address());
-        if let Some(reason) = problem.filter(|_| !has_answered) {
+        if let Some(reason) = problem.filter(|_| !has_responded) {
             self.problem(reason);
         }
         let attempts = std::mem::take(&mut self.problems);

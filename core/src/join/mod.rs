@@ -12,7 +12,7 @@
 //! | `signed_answer.rs` | certificate and member view, which a relay cannot change |
 //! | `identity_files.rs` | what a join leaves on the disk |
 //! | `driver.rs` | carries the joiner's effects out over a runtime |
-//! | `service.rs` | what answers strangers, and has the leader decide |
+//! | `service.rs` | the service for strangers, which lets the leader decide |
 //!
 //! # The conversation
 //!

@@ -32,9 +32,9 @@ pub fn sign(authority: &Authority, certificate: Vec<u8>, view: &MemberView) -> A
 }
 
 /// Whether the CA of this key has made the response.
-pub(super) fn is_signed_by(answer: &Admitted, ca: PublicKey) -> bool {
+pub(super) fn is_signed_by(response: &Admitted, ca: PublicKey) -> bool {
     ca.verifies(
-        &statement(&answer.certificate, &answer.view),
-        &answer.signature,
+        &statement(&response.certificate, &response.view),
+        &response.signature,
     )
 }

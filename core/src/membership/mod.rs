@@ -4,14 +4,14 @@
 //! next change. These three are kept apart, and each is a pure function: time is an argument, and
 //! nothing is sent or waited for.
 //!
-//! | file | what it answers |
+//! | file | what it holds |
 //! |---|---|
 //! | `role.rs` | which roles exist, what each holds, and which changes of role are allowed |
 //! | `health.rs` | what the leader has observed of each node |
 //! | `policy.rs` | the operator's settings: how many voters and standbys, and how long to wait |
 //! | `assessment.rs` | members and health at one moment, as the planner counts them |
 //! | `planner.rs` | the next step, or the reason why there is none |
-//! | `plan.rs` | the types of that answer |
+//! | `plan.rs` | the types of that plan |
 //! | `status.rs` | the cluster's status for operators |
 //! | `view.rs` | [`MemberView`]: the members as of one log index, for nodes without a state too |
 //! | `address.rs` | addresses of nodes |

@@ -17,7 +17,7 @@
 //!                                         // "read_only" (the leader's disk is nearly full),
 //!                                         // or "unavailable" (no quorum)
 //!   "high_availability": true,
-//!   "leader": "a",                        // null when the answering node knows of none
+//!   "leader": "a",                        // null when the responding node knows of none
 //!   "voters": {
 //!     "total": 3, "alive": 3, "needed": 2,
 //!     "survives": 1                       // further voters that may fail; null without a quorum
@@ -36,7 +36,7 @@
 //!     "peer_addresses": ["10.0.0.1:7400"],
 //!     "client_addresses": ["10.0.0.1:7379"],
 //!     "leaving": false,
-//!     "version": "0.1.0",                 // these are null until the node has answered
+//!     "version": "0.1.0",                 // these are null until the node has reported
 //!     "trouble": null,                    // why it takes no writes
 //!     "disk_full": false,                 // whether its disk is nearly full
 //!     "sync_ms": 0.8,                     // the duration of its last sync of the log

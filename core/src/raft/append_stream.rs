@@ -17,7 +17,7 @@ use crate::transport::LongLived;
 /// for the response to the next append.
 pub struct AppendStream {
     appends: mpsc::Sender<AppendRequest>,
-    answers: Streaming<AppendResponse>,
+    responses: Streaming<AppendResponse>,
 }
 
 impl AppendStream {
@@ -40,8 +40,8 @@ impl AppendStream {
         });
         let mut request = Request::new(outgoing);
         request.extensions_mut().insert(LongLived);
-        let answers = client.append(request).await?.into_inner();
-        Self { appends, answers }.answer().await
+        let responses = client.append(request).await?.into_inner();
+        Self { appends, responses }.receive().await
     }
 
     /// Sends `append`, waits for the response, and returns the stream with it.
@@ -51,12 +51,12 @@ impl AppendStream {
     pub async fn ask(self, append: AppendRequest) -> Result<(AppendResponse, Self), Status> {
         // If the stream has ended, the reason comes instead of a response.
         let _ = self.appends.send(append).await;
-        self.answer().await
+        self.receive().await
     }
 
-    async fn answer(mut self) -> Result<(AppendResponse, Self), Status> {
-        let answer = self.answers.message().await?;
-        let answer = answer.ok_or_else(|| Status::unavailable("the peer ended the stream"))?;
-        Ok((answer, self))
+    async fn receive(mut self) -> Result<(AppendResponse, Self), Status> {
+        let response = self.responses.message().await?;
+        let response = response.ok_or_else(|| Status::unavailable("the peer ended the stream"))?;
+        Ok((response, self))
     }
 }

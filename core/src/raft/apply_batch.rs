@@ -26,7 +26,7 @@ const BRIEF_BYTES: usize = 64 << 10;
 /// The result of applying one part of a batch.
 pub(super) struct AppliedPart {
     /// The response to each entry, if a client waits for it.
-    pub(super) answers: Vec<Option<Response>>,
+    pub(super) responses: Vec<Option<Response>>,
     /// The last of the entries.
     pub(super) last: store::LogId,
     /// The bytes of their commands.
@@ -101,10 +101,10 @@ impl Batch {
                 .is_some_and(|entry| observe::is_compared(entry.id.index));
         let enough = state.held_weight() + self.bytes() >= HELD_BYTES;
         let mut batch = state.begin()?;
-        let mut answers = Vec::with_capacity(self.entries.len());
-        let (mut answered, mut bytes, mut last) = (0, 0, store::LogId::default());
+        let mut responses = Vec::with_capacity(self.entries.len());
+        let (mut response_bytes, mut bytes, mut last) = (0, 0, store::LogId::default());
         let (mut about_the_cluster, mut events) = (false, Vec::new());
-        while answered < RESPONSE_BYTES
+        while response_bytes < RESPONSE_BYTES
             && let Some(entry) = self.entries.pop_front()
         {
             let (command, membership) = (entry.command.as_ref(), entry.membership.as_ref());
@@ -118,9 +118,9 @@ impl Batch {
             if runtime::is_observed() {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));
             }
-            let answer = entry.awaited.then_some(response);
-            answered += answer.as_ref().map_or(0, Response::weight);
-            answers.push(answer);
+            let response = entry.awaited.then_some(response);
+            response_bytes += response.as_ref().map_or(0, Response::weight);
+            responses.push(response);
             bytes += entry.bytes;
             last = entry.id;
         }
@@ -134,7 +134,7 @@ impl Batch {
             events.extend(observe::of_state(state, about_the_cluster));
         }
         Ok(AppliedPart {
-            answers,
+            responses,
             last,
             bytes,
             rest: (!whole).then_some(self),
@@ -186,8 +186,8 @@ mod tests {
         let (mut rest, mut parts) = (Some(Batch::new(&entries).unwrap()), Vec::new());
         while let Some(part) = rest.take() {
             let applied = part.apply(state, true).unwrap();
-            let weights = applied.answers.iter();
-            let weights = weights.map(|answer| answer.as_ref().map_or(0, Response::weight));
+            let weights = applied.responses.iter();
+            let weights = weights.map(|response| response.as_ref().map_or(0, Response::weight));
             parts.push(weights.collect());
             rest = applied.rest;
         }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_holds_few_bytes_of_answers_and_none_where_no_client_waits() {
+    fn a_batch_holds_few_bytes_of_responses_and_none_where_no_client_waits() {
         const LARGE: usize = 1 << 20;
         let put = |number: u64| PutRequest {
             key: vec![b'k', u8::try_from(number).unwrap()].into(),
@@ -234,10 +234,10 @@ mod tests {
             let lengths: Vec<usize> = parts.iter().map(Vec::len).collect();
             if awaited {
                 assert_eq!(lengths, [4, 4, 2]);
-                assert!(parts.iter().flatten().all(|answer| *answer > 4 * LARGE));
+                assert!(parts.iter().flatten().all(|response| *response > 4 * LARGE));
             } else {
                 assert_eq!(lengths, [10]);
-                assert!(parts.iter().flatten().all(|answer| *answer == 0));
+                assert!(parts.iter().flatten().all(|response| *response == 0));
             }
             // A command whose response is too large is applied all the same.
             let weights = in_parts(&mut state, 15, vec![read_all_often.clone()], awaited).concat();

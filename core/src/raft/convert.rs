@@ -106,7 +106,7 @@ pub fn required_vote(vote: Option<&store::Vote>, own: Option<&Vote>) -> io::Resu
 /// # Errors
 /// As [`required_vote`], or when the vote names this node in a term that it has not reached. A
 /// leader that adopted such a vote would take itself for a candidate and a leader at the same time.
-pub fn answered_vote(
+pub fn vote_in_response(
     vote: Option<&store::Vote>,
     own: Option<&Vote>,
     me: NodeId,
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn answer_cannot_tell_a_node_of_its_own_votes() {
+    fn response_cannot_tell_a_node_of_its_own_votes() {
         let own = Vote::new_committed(3, NodeId(1));
         let taken = |term, node| {
             let vote = store::Vote {
@@ -335,7 +335,7 @@ mod tests {
                 node,
                 committed: false,
             };
-            answered_vote(Some(&vote), Some(&own), NodeId(1)).is_ok()
+            vote_in_response(Some(&vote), Some(&own), NodeId(1)).is_ok()
         };
         assert!(taken(3, 1) && taken(2, 1) && taken(9, 2));
         assert!(!taken(4, 1));

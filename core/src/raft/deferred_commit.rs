@@ -91,16 +91,16 @@ impl DeferredCommit {
         job: impl FnOnce(&mut State) -> T + Send + 'static,
     ) -> T {
         let (state, status) = (Arc::clone(&self.state), Arc::clone(&self.status));
-        let (answer, holding) = self
+        let (result, holding) = self
             .worker
             .run(move || {
                 let mut state = lock(&state);
-                let answer = job(&mut state);
-                (answer, status.note(&state))
+                let result = job(&mut state);
+                (result, status.note(&state))
             })
             .await;
         self.note_held(holding);
-        answer
+        result
     }
 
     /// Runs a `job` that takes a few microseconds. It runs on the caller's thread, unless the
@@ -109,14 +109,14 @@ impl DeferredCommit {
         &self,
         job: impl FnOnce(&mut State) -> T + Send + 'static,
     ) -> T {
-        let answered = match self.state.try_lock() {
+        let ran = match self.state.try_lock() {
             Ok(mut state) => Ok((job(&mut state), self.status.note(&state))),
             Err(_busy) => Err(job),
         };
-        match answered {
-            Ok((answer, holding)) => {
+        match ran {
+            Ok((result, holding)) => {
                 self.note_held(holding);
-                answer
+                result
             }
             Err(job) => self.run(job).await,
         }

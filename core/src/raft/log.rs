@@ -273,12 +273,12 @@ impl Log {
     /// # Errors
     /// When the log cannot be written any more.
     pub async fn flush(&self) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.push(|memory| {
             memory.piggyback_due = Instant::default();
             Job::Piggyback { done }
         })?;
-        answer.await.map_err(io::Error::other)?
+        response.await.map_err(io::Error::other)?
     }
 
     /// Gives free pages of the file back to the file system, if the log is short enough to be
@@ -287,9 +287,9 @@ impl Log {
     /// # Errors
     /// When the log cannot be written any more.
     pub async fn give_back(&self, room: u64) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.push(|_| Job::GiveBack { room, done })?;
-        answer.await.map_err(io::Error::other)?
+        response.await.map_err(io::Error::other)?
     }
 
     /// Waits until the entry at `index`, which is in the log, is durable here.
@@ -460,12 +460,12 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.push(|memory| {
             memory.set_vote(*vote);
             Job::Vote { vote: *vote, done }
         })?;
-        answer.await.map_err(io::Error::other)?
+        response.await.map_err(io::Error::other)?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -491,9 +491,9 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.push(|memory| memory.truncate(last, done))?;
-        answer.await.map_err(io::Error::other)?
+        response.await.map_err(io::Error::other)?
     }
 
     async fn purge(&mut self, to: LogId) -> Result<(), io::Error> {

@@ -26,7 +26,7 @@
 //! | `observe.rs` | events of applying, for a simulator |
 //! | `snapshot.rs` | the state on its way to a follower |
 //! | `deferred_commit.rs` | applied commands that are not yet committed to SQLite |
-//! | `peers.rs`, `reachability.rs` | channels to the other nodes, and whether these answer |
+//! | `peers.rs`, `reachability.rs` | channels to the other nodes, and whether these respond |
 //! | `rpc_client.rs`, `rpc_server.rs` | messages out and in |
 //! | `append_stream.rs` | a stream of appends that stays open |
 //! | `commit_notices.rs` | commit notices, which wait for entries to travel with |

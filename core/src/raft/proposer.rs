@@ -24,7 +24,7 @@ use tonic::Request;
 
 use super::full_disk::FullDisk;
 use super::peers::Peers;
-use super::response_codec::answer_in;
+use super::response_codec::response_in;
 use super::types::{NodeRaft, Proposal};
 use crate::ids::NodeId;
 use crate::metrics::Counter;
@@ -103,7 +103,7 @@ struct ProposerShared {
     lane: Mutex<Lane>,
     timeout: Duration,
     /// The backoff between two attempts to reach a leader.
-    rest: Duration,
+    backoff: Duration,
     failed: Counter,
 }
 
@@ -116,7 +116,7 @@ struct Lane {
 struct Waiting {
     command: Bytes,
     deadline: Instant,
-    answer: oneshot::Sender<Result<Response, ProposeError>>,
+    reply: oneshot::Sender<Result<Response, ProposeError>>,
     /// Held until the command has an outcome, whether or not a client still waits for it.
     _reservation: Reservation,
 }
@@ -208,7 +208,7 @@ impl Proposer {
         unwritten: Arc<AtomicUsize>,
         pause: Pause,
         timeout: Duration,
-        rest: Duration,
+        backoff: Duration,
     ) -> Self {
         Self {
             shared: Arc::new(ProposerShared {
@@ -219,7 +219,7 @@ impl Proposer {
                 bounds: Bounds::new(unwritten),
                 lane: Mutex::default(),
                 timeout,
-                rest,
+                backoff,
                 failed: Counter::default(),
             }),
         }
@@ -268,11 +268,11 @@ impl Proposer {
             reserved => (reserved?, false),
         };
         let deadline = runtime::now() + self.shared.timeout;
-        let (answer, answered) = oneshot::channel();
+        let (reply, replied) = oneshot::channel();
         let command = Waiting {
             command,
             deadline,
-            answer,
+            reply,
             _reservation: reservation,
         };
         {
@@ -283,8 +283,8 @@ impl Proposer {
         ProposerShared::start_batch(&self.shared);
         // The batch may report only after the deadline that it never sent the command. Waiting a
         // moment longer turns "unknown" into "no leader" in that case.
-        let limit = self.shared.timeout + self.shared.rest * 2;
-        match runtime::timeout(limit, answered).await {
+        let limit = self.shared.timeout + self.shared.backoff * 2;
+        match runtime::timeout(limit, replied).await {
             Ok(Ok(outcome)) => outcome,
             // The lane ended with its node, or the command is still on its way.
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
@@ -328,7 +328,7 @@ impl Proposer {
         };
         let deadline = runtime::now() + self.shared.timeout;
         let (mut outcomes, mut bytes) = (Vec::with_capacity(count), 0);
-        let answer = |outcome: Result<Response, ProposeError>| {
+        let respond = |outcome: Result<Response, ProposeError>| {
             let fits = bytes < BATCH_RESPONSE_BYTES;
             bytes += outcome.as_ref().map_or(0, Response::weight);
             outcomes.push(if fits {
@@ -337,7 +337,7 @@ impl Proposer {
                 Err(ProposeError::Unknown)
             });
         };
-        self.shared.write_here(commands, deadline, answer).await;
+        self.shared.write_here(commands, deadline, respond).await;
         drop(reservation);
         outcomes
     }
@@ -381,11 +381,11 @@ impl ProposerShared {
     async fn carry(&self, mut batch: Vec<Waiting>) {
         loop {
             let now = runtime::now();
-            batch.retain(|waiting| !waiting.answer.is_closed());
+            batch.retain(|waiting| !waiting.reply.is_closed());
             let (late, live): (Vec<_>, Vec<_>) = batch
                 .into_iter()
                 .partition(|waiting| waiting.deadline <= now);
-            answer_all(late, &ProposeError::NoLeader);
+            fail_all(late, &ProposeError::NoLeader);
             // The latest deadline counts. A caller with less time stops waiting by itself. The
             // other commands still get their outcomes.
             let Some(deadline) = live.iter().map(|waiting| waiting.deadline).max() else {
@@ -396,30 +396,30 @@ impl ProposerShared {
             let mut live = live.into_iter();
             // Each caller gets its response at once, because the responses of a whole batch may be
             // large.
-            let answer = |outcome| {
+            let respond = |outcome| {
                 let waiting = live.next().expect("no command has two outcomes");
                 match outcome {
                     Err(ProposeError::NotLeader(_) | ProposeError::NoLeader) => batch.push(waiting),
-                    outcome => drop(waiting.answer.send(outcome)),
+                    outcome => drop(waiting.reply.send(outcome)),
                 }
             };
             match self.raft.current_leader().await {
                 Some(leader) if leader == self.peers.identity().node => {
-                    self.write_here(commands, deadline, answer).await;
+                    self.write_here(commands, deadline, respond).await;
                 }
                 Some(leader) => {
                     let outcomes = self.write_there(leader, commands, deadline).await;
-                    outcomes.into_iter().for_each(answer);
+                    outcomes.into_iter().for_each(respond);
                 }
                 None => commands
                     .iter()
                     .map(|_| Err(ProposeError::NoLeader))
-                    .for_each(answer),
+                    .for_each(respond),
             }
             if batch.is_empty() {
                 return;
             }
-            runtime::sleep(self.rest).await;
+            runtime::sleep(self.backoff).await;
         }
     }
 
@@ -428,23 +428,23 @@ impl ProposerShared {
         &self,
         commands: Vec<Bytes>,
         deadline: Instant,
-        mut answer: impl FnMut(Result<Response, ProposeError>),
+        mut respond: impl FnMut(Result<Response, ProposeError>),
     ) {
         let mut left = commands.len();
         if self.pause.is_on() {
-            (0..left).for_each(|_| answer(Err(ProposeError::NotLeader(None))));
+            (0..left).for_each(|_| respond(Err(ProposeError::NotLeader(None))));
             return;
         }
         let written = runtime::timeout(deadline - runtime::now(), async {
             let proposals = commands.into_iter().map(Proposal);
-            let Ok(mut answers) = self.raft.client_write_many(proposals).await else {
+            let Ok(mut responses) = self.raft.client_write_many(proposals).await else {
                 return;
             };
             while left > 0
-                && let Some(Ok(written)) = answers.next().await
+                && let Some(Ok(written)) = responses.next().await
             {
                 left -= 1;
-                answer(match written {
+                respond(match written {
                     Ok(written) => match written.response {
                         Response::AnswerTooLarge => Err(ProposeError::Unknown),
                         response => Ok(response),
@@ -459,7 +459,7 @@ impl ProposerShared {
             }
         });
         let _ = written.await;
-        (0..left).for_each(|_| answer(Err(ProposeError::Unknown)));
+        (0..left).for_each(|_| respond(Err(ProposeError::Unknown)));
     }
 
     /// Writes through the leader: one message there, one response back.
@@ -476,7 +476,7 @@ impl ProposerShared {
         let client = self.peers.client(leader);
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES);
         let mut outcomes: Vec<_> = match client.propose(request).await {
-            Ok(answer) => answer
+            Ok(response) => response
                 .into_inner()
                 .outcomes
                 .into_iter()
@@ -490,10 +490,10 @@ impl ProposerShared {
     }
 }
 
-fn answer_all(batch: Vec<Waiting>, error: &ProposeError) {
+fn fail_all(batch: Vec<Waiting>, error: &ProposeError) {
     for waiting in batch {
         // A caller that has given up does not listen any more.
-        let _ = waiting.answer.send(Err(error.clone()));
+        let _ = waiting.reply.send(Err(error.clone()));
     }
 }
 
@@ -520,8 +520,8 @@ fn cut_batch(waiting: &mut Vec<Waiting>) -> Vec<Waiting> {
 
 fn outcome_in(outcome: peer::ProposeOutcome) -> Result<Response, ProposeError> {
     match outcome.outcome {
-        Some(propose_outcome::Outcome::Answer(answer)) => {
-            answer_in(answer).map_err(|_| ProposeError::Unknown)
+        Some(propose_outcome::Outcome::Answer(response)) => {
+            response_in(response).map_err(|_| ProposeError::Unknown)
         }
         Some(propose_outcome::Outcome::NotLeader(node)) => Err(ProposeError::NotLeader(
             Some(NodeId(node)).filter(|node| node.0 != 0),
@@ -541,7 +541,7 @@ mod tests {
         Waiting {
             command: Bytes::from(vec![0; bytes]),
             deadline: Instant::default(),
-            answer: oneshot::channel().0,
+            reply: oneshot::channel().0,
             _reservation: Reservation(Vec::new()),
         }
     }

@@ -30,11 +30,11 @@ impl Reachability {
     /// Notes the outcome of a call.
     pub(super) fn note(
         &mut self,
-        answered: bool,
+        responded: bool,
         now: Instant,
         timeout: Duration,
     ) -> Option<Change> {
-        if answered {
+        if responded {
             self.failing_since = None;
             return std::mem::take(&mut self.logged).then_some(Change::Back);
         }
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn lasting_silence_is_logged_once_and_its_end_once() {
         let mut peer = Reachability::default();
-        let mut note = |answered, millis| {
+        let mut note = |responded, millis| {
             let now = Instant::default() + Duration::from_millis(millis);
-            peer.note(answered, now, Duration::from_secs(1))
+            peer.note(responded, now, Duration::from_secs(1))
         };
         assert_eq!(note(true, 0), None);
         assert_eq!(note(false, 50), None);

@@ -119,7 +119,7 @@ impl ReadIndex {
     }
 
     async fn index(&self, limit: Duration) -> Result<u64, ReadError> {
-        let (reader, answer) = oneshot::channel();
+        let (reader, response) = oneshot::channel();
         let start = {
             let mut rounds = self.shared.rounds();
             rounds.waiting.push(reader);
@@ -128,7 +128,7 @@ impl ReadIndex {
         if start {
             drop(runtime::spawn(Arc::clone(&self.shared).run_rounds()));
         }
-        match runtime::timeout(limit, answer).await {
+        match runtime::timeout(limit, response).await {
             Ok(Ok(index)) => index,
             // The task that ran the rounds ended with its node.
             Ok(Err(_)) | Err(_) => Err(ReadError::NoLeader),
@@ -157,10 +157,10 @@ impl ReadIndexShared {
                 }
                 take(&mut rounds.waiting)
             };
-            let answer = self.find_index(&readers).await;
+            let response = self.find_index(&readers).await;
             for reader in readers {
                 // A reader that has given up does not listen any more.
-                let _ = reader.send(answer.clone());
+                let _ = reader.send(response.clone());
             }
         }
     }
@@ -169,14 +169,14 @@ impl ReadIndexShared {
     async fn find_index(&self, readers: &[Reader]) -> Result<u64, ReadError> {
         let deadline = runtime::now() + self.timeout;
         loop {
-            let answer = match self.raft.current_leader().await {
+            let response = match self.raft.current_leader().await {
                 Some(leader) if leader == self.peers.identity().node => self.index_here().await,
                 Some(leader) => self.index_from(leader).await,
                 None => Err(ReadError::NoLeader),
             };
             let over = runtime::now() + self.pause >= deadline
                 || readers.iter().all(oneshot::Sender::is_closed);
-            match answer {
+            match response {
                 Ok(index) => return Ok(index),
                 Err(error) if over => return Err(error),
                 Err(_) => runtime::sleep(self.pause).await,
@@ -207,13 +207,13 @@ impl ReadIndexShared {
         let mut request = Request::new(peer::ReadIndexRequest { route });
         // The timeout is short: a leader that is cut off must not use up the reader's whole time.
         request.set_timeout(self.timeout / 8);
-        let answer = self
+        let response = self
             .peers
             .client(leader)
             .read_index(request)
             .await
             .map_err(|_| ReadError::NoLeader)?;
-        match answer.into_inner().outcome {
+        match response.into_inner().outcome {
             Some(read_index_response::Outcome::Index(index)) => Ok(index),
             Some(read_index_response::Outcome::NotLeader(node)) => Err(ReadError::NotLeader(
                 Some(NodeId(node)).filter(|node| node.0 != 0),

@@ -479,7 +479,7 @@ impl Replica {
         let raft = with_rare_ticks(self.timing.heartbeat(), raft).await;
         let raft = raft.map_err(StartError::raft)?;
         let timeout = self.timing.request_timeout();
-        let rest = self.timing.heartbeat() / 2;
+        let backoff = self.timing.heartbeat() / 2;
         self.rollback_check.begin();
         *self.instance.lock() = Some(Instance {
             proposer: Proposer::new(
@@ -493,14 +493,14 @@ impl Replica {
                 log.unwritten(),
                 self.pause.clone(),
                 timeout,
-                rest,
+                backoff,
             ),
             read_index: ReadIndex::new(
                 raft.clone(),
                 Arc::clone(&self.peers),
                 progress.applied.clone(),
                 timeout,
-                rest,
+                backoff,
             ),
             raft,
             log,

@@ -8,8 +8,8 @@ use crate::state::{Rejection, Response, SystemResponse};
 
 /// To the wire.
 #[must_use]
-pub fn answer_out(response: Response) -> Answer {
-    let answer = match response {
+pub fn response_out(response: Response) -> Answer {
+    let encoded = match response {
         // `AnswerTooLarge` never reaches a client. The proposer has turned it into
         // `ProposeError::Unknown`.
         Response::Blank | Response::AnswerTooLarge => answer::Answer::Blank(Nothing {}),
@@ -24,7 +24,7 @@ pub fn answer_out(response: Response) -> Answer {
         Response::Rejected(rejection) => answer::Answer::Rejected(rejection_out(&rejection)),
     };
     Answer {
-        answer: Some(answer),
+        answer: Some(encoded),
     }
 }
 
@@ -32,14 +32,14 @@ pub fn answer_out(response: Response) -> Answer {
 ///
 /// # Errors
 /// When a newer node gave a response that this version does not know.
-pub fn answer_in(answer: Answer) -> io::Result<Response> {
+pub fn response_in(encoded: Answer) -> io::Result<Response> {
     let unknown = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "an answer that this version does not know",
         )
     };
-    Ok(match answer.answer.ok_or_else(unknown)? {
+    Ok(match encoded.answer.ok_or_else(unknown)? {
         answer::Answer::Blank(_) => Response::Blank,
         answer::Answer::Put(response) => Response::Put(response),
         answer::Answer::DeleteRange(response) => Response::DeleteRange(response),
@@ -134,7 +134,7 @@ mod tests {
     use crate::proto::etcdserverpb::PutResponse;
 
     #[test]
-    fn every_answer_survives_the_wire() {
+    fn every_response_survives_the_wire() {
         let rejections = REASONS
             .iter()
             .map(|(_, rejection)| Response::Rejected(rejection.clone()));
@@ -144,7 +144,10 @@ mod tests {
             Response::System(SystemResponse::Done),
         ];
         for response in rejections.chain(others) {
-            assert_eq!(answer_in(answer_out(response.clone())).unwrap(), response);
+            assert_eq!(
+                response_in(response_out(response.clone())).unwrap(),
+                response
+            );
         }
     }
 
@@ -158,13 +161,13 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_an_error() {
-        assert!(answer_in(Answer { answer: None }).is_err());
+        assert!(response_in(Answer { answer: None }).is_err());
         let rejected = Rejected {
             reason: 9_999,
             detail: String::new(),
         };
         assert!(
-            answer_in(Answer {
+            response_in(Answer {
                 answer: Some(answer::Answer::Rejected(rejected))
             })
             .is_err()

@@ -118,7 +118,7 @@ impl RollbackCheck {
             };
             let began = runtime::now();
             let others = self.peers.others();
-            let asked = join_all(others.iter().map(|node| self.peer_report_from(*node))).await;
+            let asked = join_all(others.iter().map(|node| self.report_from(*node))).await;
             let asked: BTreeMap<_, _> = asked.into_iter().flatten().collect();
             let of_this_node = |(node, said): (&NodeId, &PeerReport)| (*node, said.of_this_node);
             let mut remembered: BTreeMap<_, _> = asked.iter().map(of_this_node).collect();
@@ -179,16 +179,16 @@ impl RollbackCheck {
     }
 
     /// Returns a peer's report, if the peer keeps a log and responds.
-    async fn peer_report_from(&self, node: NodeId) -> Option<(NodeId, PeerReport)> {
+    async fn report_from(&self, node: NodeId) -> Option<(NodeId, PeerReport)> {
         if let Some(told) = self.told_by(node).await {
             return Some((node, told));
         }
-        let answer = self.ask(node).await?;
-        let of_this_node = convert::position_in(answer.term, answer.last).ok()?;
+        let response = self.ask(node).await?;
+        let of_this_node = convert::position_in(response.term, response.last).ok()?;
         let said = PeerReport {
             of_this_node,
-            own: self.position_of_peer(answer.own_term, answer.own_last)?,
-            leader: (answer.leader != 0).then_some(NodeId(answer.leader)),
+            own: self.position_of_peer(response.own_term, response.own_last)?,
+            leader: (response.leader != 0).then_some(NodeId(response.leader)),
         };
         Some((node, said))
     }
@@ -221,8 +221,8 @@ impl RollbackCheck {
         });
         request.set_timeout(limit);
         let mut client = self.peers.client(node);
-        let answer = runtime::timeout(limit, client.recall(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        let response = runtime::timeout(limit, client.recall(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
     }
 
     /// The position that this node remembers of `node`, if it keeps a log itself.
@@ -268,12 +268,12 @@ impl RollbackCheck {
         let Some((raft, vote)) = asked else {
             return false;
         };
-        matches!(raft.vote(vote).await, Ok(answer) if answer.vote_granted)
+        matches!(raft.vote(vote).await, Ok(response) if response.vote_granted)
     }
 
     /// Responds to `node`, which asks for its remembered position and sends its own report in
     /// `memory`. Returns None while this node keeps no log.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &self,
         node: NodeId,
         memory: Option<&peer::Memory>,
@@ -388,8 +388,8 @@ impl RollbackCheck {
 
 /// Whether the leader that gave this response counts on the node that has asked. None if it was not
 /// the leader.
-fn counted_on(answer: &peer::RecallResponse) -> Option<bool> {
-    answer.leads.then_some(answer.acknowledged.is_some())
+fn counted_on(response: &peer::RecallResponse) -> Option<bool> {
+    response.leads.then_some(response.acknowledged.is_some())
 }
 
 /// The position of a node that holds `vote` and a log up to `last`. The node has forgotten
@@ -408,7 +408,7 @@ mod tests {
 
     #[test]
     fn only_the_leader_says_who_is_counted_on() {
-        let answer = |leads, acknowledged| {
+        let response = |leads, acknowledged| {
             counted_on(&peer::RecallResponse {
                 leads,
                 acknowledged,
@@ -416,9 +416,9 @@ mod tests {
             })
         };
         let some = Some(convert::log_id_out(&log_id(1, 1)));
-        assert_eq!(answer(true, some), Some(true));
-        assert_eq!(answer(true, None), Some(false));
-        assert_eq!(answer(false, None), None);
+        assert_eq!(response(true, some), Some(true));
+        assert_eq!(response(true, None), Some(false));
+        assert_eq!(response(false, None), None);
     }
 
     #[test]

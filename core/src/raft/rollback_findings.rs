@@ -28,7 +28,7 @@ pub(super) struct PeerReport {
 /// The findings of the check since the instance was started.
 #[derive(Default)]
 pub(super) struct Findings {
-    answered: BTreeSet<NodeId>,
+    responded: BTreeSet<NodeId>,
     /// The start of the round in which a majority of the voters had first responded.
     enough_since: Option<Instant>,
     /// When a member that receives no log first claimed to remember more than this node holds.
@@ -55,12 +55,12 @@ impl Findings {
     /// Notes the terms, logs and leaders that the responding `voters` report of themselves.
     pub(super) fn note_own(
         &mut self,
-        answers: &BTreeMap<NodeId, PeerReport>,
+        responses: &BTreeMap<NodeId, PeerReport>,
         voters: &[BTreeSet<NodeId>],
     ) {
         let votes = |node: &NodeId| voters.iter().any(|set| set.contains(node));
         self.leaders.clear();
-        for (node, said) in answers.iter().filter(|(node, _)| votes(node)) {
+        for (node, said) in responses.iter().filter(|(node, _)| votes(node)) {
             self.leaders.extend(said.leader);
             self.term = self.term.max(said.own.term);
             self.restriction.add(*node, said.own.last);
@@ -87,19 +87,19 @@ impl Findings {
                 remembered: **remembered,
             };
         }
-        self.answered.extend(remembered.keys());
-        let enough = |voters| enough_remember(voters, &self.answered);
+        self.responded.extend(remembered.keys());
+        let enough = |voters| enough_remember(voters, &self.responded);
         if voters.iter().all(enough) {
             self.enough_since.get_or_insert(began);
         }
         let Some(since) = self.enough_since else {
             return Verdict::Undecided;
         };
-        let all = voters.iter().all(|set| set.is_subset(&self.answered));
+        let all = voters.iter().all(|set| set.is_subset(&self.responded));
         // In this round a majority has responded, and every leader that it names has responded too.
         let present = remembered.keys().copied().collect();
         let no_other_leads = voters.iter().all(|set| enough_remember(set, &present))
-            && self.leaders.is_subset(&self.answered);
+            && self.leaders.is_subset(&self.responded);
         let enough = now - since >= timeout && no_other_leads;
         if (all || enough) && !self.waits_for_newer_view(&doubted, view, now) {
             Verdict::Passed
@@ -140,8 +140,8 @@ fn may_remember(view: &MemberView, node: NodeId) -> bool {
 }
 
 /// Whether the nodes in `responded` include a majority of `voters`.
-fn enough_remember(voters: &BTreeSet<NodeId>, answered: &BTreeSet<NodeId>) -> bool {
-    voters.intersection(answered).count() >= quorum(voters.len())
+fn enough_remember(voters: &BTreeSet<NodeId>, responded: &BTreeSet<NodeId>) -> bool {
+    voters.intersection(responded).count() >= quorum(voters.len())
 }
 
 #[cfg(test)]
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn check_passes_when_all_voters_or_a_majority_for_some_time_have_answered() {
+    fn check_passes_when_all_voters_or_a_majority_for_some_time_have_responded() {
         let (view, mut findings) = (view(ROLES), Findings::default());
         let all = judge(&mut Findings::default(), &view, &[(2, 10), (3, 0)], 0);
         assert_eq!(all, Verdict::Passed);
@@ -230,8 +230,8 @@ mod tests {
             leader,
         };
         let mut judge = |leader, said: &[(u64, u64)], at| {
-            let answers = [(NodeId(3), hears(leader))].into();
-            findings.note_own(&answers, &[view.voters()]);
+            let responses = [(NodeId(3), hears(leader))].into();
+            findings.note_own(&responses, &[view.voters()]);
             judge(&mut findings, &view, said, at)
         };
         let leader = Some(NodeId(2));
@@ -253,9 +253,9 @@ mod tests {
     #[test]
     fn both_sets_of_a_joint_configuration_need_a_majority() {
         let sets = [[1, 4, 5], [1, 2, 3]].map(|set| set.map(NodeId).into());
-        let judge = |answered: &[u64]| {
-            let answered = answered.iter().map(|node| (NodeId(*node), position(10)));
-            let (remembered, now) = (answered.collect(), Instant::default());
+        let judge = |responded: &[u64]| {
+            let responded = responded.iter().map(|node| (NodeId(*node), position(10)));
+            let (remembered, now) = (responded.collect(), Instant::default());
             let view = view([Role::Voter; 5]);
             let mut findings = Findings::default();
             findings.judge(
@@ -293,10 +293,10 @@ mod tests {
 
     #[test]
     fn majority_of_the_voters_has_to_be_heard() {
-        let enough = |here: u64, voters: &[u64], answered: &[u64]| {
+        let enough = |here: u64, voters: &[u64], responded: &[u64]| {
             let voters = voters.iter().copied().map(NodeId).collect();
-            let answered = answered.iter().chain([&here]).copied().map(NodeId);
-            enough_remember(&voters, &answered.collect())
+            let responded = responded.iter().chain([&here]).copied().map(NodeId);
+            enough_remember(&voters, &responded.collect())
         };
         assert!(enough(1, &[1], &[]), "there is no other voter");
         assert!(!enough(1, &[1, 2], &[]));

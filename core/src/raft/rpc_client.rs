@@ -81,7 +81,7 @@ pub struct Sender {
 }
 
 /// The responses to a stream of appends, in their order.
-type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 fn request<M>(message: M, timeout: Duration) -> Request<M> {
     let mut request = Request::new(message);
@@ -143,16 +143,16 @@ impl Sender {
             Some(stream) => stream.ask(self.append_message(append)).await.ok(),
             None => None,
         };
-        let (answer, stream) = match asked {
-            Some(answered) => answered,
+        let (response, stream) = match asked {
+            Some(responded) => responded,
             None => {
                 let message = self.append_message(append);
                 AppendStream::open(&mut self.client, message).await?
             }
         };
         self.stream = Some(stream);
-        self.watched.store(answer.watched, Ordering::Relaxed);
-        Ok(answer)
+        self.watched.store(response.watched, Ordering::Relaxed);
+        Ok(response)
     }
 
     fn vote_message(&self, request: &VoteRequest<Types>) -> peer::VoteRequest {
@@ -167,18 +167,18 @@ impl Sender {
     /// The vote that a response names.
     fn vote_of_peer(&self, vote: Option<&store::Vote>) -> Result<Vote, RPCError<Types>> {
         let (own, me) = (self.log.vote(), self.peers.identity().node);
-        let vote = convert::answered_vote(vote, own.as_ref(), me);
+        let vote = convert::vote_in_response(vote, own.as_ref(), me);
         vote.map_err(|error| malformed(&error.to_string()))
     }
 
-    fn vote_answer(
+    fn vote_response(
         &self,
-        answer: &peer::VoteResponse,
+        response: &peer::VoteResponse,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let last = convert::numbered(answer.last.as_ref());
+        let last = convert::numbered(response.last.as_ref());
         Ok(VoteResponse {
-            vote: self.vote_of_peer(answer.vote.as_ref())?,
-            vote_granted: answer.granted,
+            vote: self.vote_of_peer(response.vote.as_ref())?,
+            vote_granted: response.granted,
             last_log_id: last.map_err(|error| malformed(&error.to_string()))?,
         })
     }
@@ -233,7 +233,7 @@ impl RaftNetworkV2<Types> for Sender {
         &'s mut self,
         appends: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<Answers<'s>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<Responses<'s>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -256,16 +256,16 @@ impl RaftNetworkV2<Types> for Sender {
         let limit = option.hard_ttl().max(self.timeout);
         let call = self.peers.call(self.target);
         let began = runtime::now();
-        let answer = match runtime::timeout(limit, self.ask(&append)).await {
-            Ok(answer) => answer,
+        let response = match runtime::timeout(limit, self.ask(&append)).await {
+            Ok(response) => response,
             Err(Elapsed) => Err(Status::deadline_exceeded("no answer in time")),
         };
-        call.end(&answer);
+        call.end(&response);
         // The response to entries waits for the peer's disk.
-        if !sent_entries && answer.is_ok() {
+        if !sent_entries && response.is_ok() {
             self.round_trips.observe(runtime::now() - began);
         }
-        let answer = answer.map_err(|status| failed(&status))?;
+        let response = response.map_err(|status| failed(&status))?;
         if fails!("buggify/append.answer-lost") {
             return Err(failed(&Status::unavailable("the answer was lost")));
         }
@@ -278,7 +278,7 @@ impl RaftNetworkV2<Types> for Sender {
                 self.log.remember(self.target, PeerPosition { term, last });
             }
         };
-        match answer.outcome {
+        match response.outcome {
             Some(append_response::Outcome::Success(_)) => {
                 acknowledged(last);
                 Ok(AppendEntriesResponse::Success)
@@ -306,17 +306,17 @@ impl RaftNetworkV2<Types> for Sender {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.vote_message(&vote);
         let call = self.peers.call(self.target);
-        let answer = self.client.vote(request(message, option.hard_ttl())).await;
-        call.end(&answer);
-        let answer = answer.map_err(|status| failed(&status))?;
-        let answer = self.vote_answer(answer.get_ref())?;
-        if answer.vote_granted {
+        let response = self.client.vote(request(message, option.hard_ttl())).await;
+        call.end(&response);
+        let response = response.map_err(|status| failed(&status))?;
+        let response = self.vote_response(response.get_ref())?;
+        if response.vote_granted {
             // The vote is on the peer's disk. The log that it names need not be.
-            let term = answer.vote.leader_id.term;
+            let term = response.vote.leader_id.term;
             self.log
                 .remember(self.target, PeerPosition { term, last: (0, 0) });
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn pre_vote(
@@ -326,13 +326,13 @@ impl RaftNetworkV2<Types> for Sender {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.vote_message(&vote);
         let call = self.peers.call(self.target);
-        let answer = self
+        let response = self
             .client
             .pre_vote(request(message, option.hard_ttl()))
             .await;
-        call.end(&answer);
-        let answer = answer.map_err(|status| failed(&status))?;
-        self.vote_answer(answer.get_ref())
+        call.end(&response);
+        let response = response.map_err(|status| failed(&status))?;
+        self.vote_response(response.get_ref())
     }
 
     async fn full_snapshot(
@@ -357,28 +357,28 @@ impl RaftNetworkV2<Types> for Sender {
         let sent = self
             .client
             .install_snapshot(request(parts, LONGEST_SNAPSHOT));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
-            answer = sent => answer.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status)))?,
+            response = sent => response.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status)))?,
             () = stalls(&taken, option.hard_ttl()) => {
                 let stalled = io::Error::new(io::ErrorKind::TimedOut, "the snapshot stalls");
                 return Err(StreamingError::Unreachable(Unreachable::new(&stalled)));
             }
         };
         let (own, me) = (self.log.vote(), self.peers.identity().node);
-        let answered = answer.get_ref().vote.as_ref();
-        let answered = convert::answered_vote(answered, own.as_ref(), me);
-        let answered =
-            answered.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
+        let responded = response.get_ref().vote.as_ref();
+        let responded = convert::vote_in_response(responded, own.as_ref(), me);
+        let responded =
+            responded.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
         // Unless the target responded with a higher vote, it has the snapshot on its disk, and this
         // leader relies on that from now on.
-        if let Some(last) = holds.filter(|_| answered == vote) {
+        if let Some(last) = holds.filter(|_| responded == vote) {
             let last = (term_of(&last), last.index);
             let term = vote.leader_id.term;
             self.log.remember(self.target, PeerPosition { term, last });
         }
-        Ok(SnapshotResponse::new(answered))
+        Ok(SnapshotResponse::new(responded))
     }
 
     async fn transfer_leader(
@@ -392,15 +392,15 @@ impl RaftNetworkV2<Types> for Sender {
             to: transfer.to_node_id().0,
             last: transfer.last_log_id().map(convert::log_id_out),
         };
-        let answer = self
+        let response = self
             .client
             .transfer_leader(request(message, option.hard_ttl()))
             .await;
-        let answer = answer.map_err(|status| failed(&status))?.into_inner();
-        if answer.accepted {
+        let response = response.map_err(|status| failed(&status))?.into_inner();
+        if response.accepted {
             return Ok(Ok(()));
         }
-        let actual = answer
+        let actual = response
             .vote
             .as_ref()
             .map_or(*transfer.from_leader(), convert::vote_in);

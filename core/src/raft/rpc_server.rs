@@ -18,7 +18,7 @@ use super::message_checks::{append_in, check_beyond, check_led, vote_in};
 use super::proposer::{ProposeError, Proposer};
 use super::read_index::{ReadError, ReadIndex};
 use super::replica::Replica;
-use super::response_codec::answer_out;
+use super::response_codec::response_out;
 use super::types::{NodeRaft, Snapshot, SnapshotMeta, Types};
 use crate::event::Event;
 use crate::ids::NodeId;
@@ -83,11 +83,11 @@ impl PeerService {
             append.entries.clear();
             append.leader_commit = None;
         }
-        let answer = raft.append_entries(append).await.map_err(stopped)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        let response = raft.append_entries(append).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.replica.peers().hear_leader(runtime::now());
         }
-        if let (AppendEntriesResponse::Success, Some(error)) = (&answer, unknown) {
+        if let (AppendEntriesResponse::Success, Some(error)) = (&response, unknown) {
             let refused = Status::failed_precondition(error.to_string());
             self.replica.problem().note_unknown(error);
             return Err(refused);
@@ -95,12 +95,12 @@ impl PeerService {
         // The leader counts its own disk towards the quorum, but sends no acknowledgement for it.
         // So each follower remembers the last log id that the leader reports as durable, for the
         // leader's rollback check.
-        if let (AppendEntriesResponse::Success, Some(last)) = (&answer, durable) {
+        if let (AppendEntriesResponse::Success, Some(last)) = (&response, durable) {
             let last = (last.term, last.index);
             let position = PeerPosition { term, last };
             self.replica.rollback_check().remember(leader, position);
         }
-        let outcome = match answer {
+        let outcome = match response {
             AppendEntriesResponse::Success => append_response::Outcome::Success(peer::Nothing {}),
             AppendEntriesResponse::PartialSuccess(last) => {
                 append_response::Outcome::Partial(peer::PartialSuccess {
@@ -225,11 +225,11 @@ pub fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
     }
 }
 
-fn vote_out(answer: &VoteResponse<Types>) -> Response<peer::VoteResponse> {
+fn vote_out(response: &VoteResponse<Types>) -> Response<peer::VoteResponse> {
     Response::new(peer::VoteResponse {
-        vote: Some(convert::vote_out(&answer.vote)),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.as_ref().map(convert::log_id_out),
+        vote: Some(convert::vote_out(&response.vote)),
+        granted: response.vote_granted,
+        last: response.last_log_id.as_ref().map(convert::log_id_out),
     })
 }
 
@@ -261,7 +261,7 @@ impl peer_server::Peer for PeerService {
         let view = self.replica.peers().tls().view().clone();
         let at_first = view.get();
         let service = self.clone();
-        let answers = try_unfold(request.into_inner(), move |mut appends| {
+        let responses = try_unfold(request.into_inner(), move |mut appends| {
             let (service, view) = (service.clone(), view.clone());
             let at_first = Arc::clone(&at_first);
             async move {
@@ -272,11 +272,11 @@ impl peer_server::Peer for PeerService {
                     return Err(Status::aborted("the members have changed: ask anew"));
                 }
                 runtime::observe(|| Event::CallAccepted { node: sender.0 });
-                let answer = service.append_one(sender, message).await?;
-                Ok(Some((answer, appends)))
+                let response = service.append_one(sender, message).await?;
+                Ok(Some((response, appends)))
             }
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn vote(
@@ -284,8 +284,8 @@ impl peer_server::Peer for PeerService {
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
         let (raft, vote) = self.ballot(request)?;
-        let answer = raft.vote(vote).await.map_err(stopped)?;
-        Ok(vote_out(&answer))
+        let response = raft.vote(vote).await.map_err(stopped)?;
+        Ok(vote_out(&response))
     }
 
     async fn pre_vote(
@@ -293,8 +293,8 @@ impl peer_server::Peer for PeerService {
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteResponse>, Status> {
         let (raft, vote) = self.ballot(request)?;
-        let answer = raft.pre_vote(vote).await.map_err(stopped)?;
-        Ok(vote_out(&answer))
+        let response = raft.pre_vote(vote).await.map_err(stopped)?;
+        Ok(vote_out(&response))
     }
 
     async fn install_snapshot(
@@ -340,18 +340,18 @@ impl peer_server::Peer for PeerService {
             meta,
             snapshot: content,
         };
-        let answer = raft
+        let response = raft
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(stopped)?;
         // openraft skips a snapshot of entries that are committed here, and responds at once. These
         // entries may be in memory only, but after the response the leader counts on the disk.
-        if let Some(last) = last_log_id.filter(|_| answer.vote == vote) {
+        if let Some(last) = last_log_id.filter(|_| response.vote == vote) {
             let durable = self.replica.wait_durable(last.index).await;
             durable.map_err(stopped)?;
         }
         Ok(Response::new(peer::SnapshotResponse {
-            vote: Some(convert::vote_out(&answer.vote)),
+            vote: Some(convert::vote_out(&response.vote)),
         }))
     }
 
@@ -383,8 +383,8 @@ impl peer_server::Peer for PeerService {
     ) -> Result<Response<peer::RecallResponse>, Status> {
         let (from, message) = self.accept(request)?;
         let check = self.replica.rollback_check();
-        let answer = check.answer(from, message.memory.as_ref());
-        answer.map(Response::new).ok_or_else(not_running)
+        let response = check.respond(from, message.memory.as_ref());
+        response.map(Response::new).ok_or_else(not_running)
     }
 
     async fn propose(
@@ -396,9 +396,9 @@ impl peer_server::Peer for PeerService {
             return Err(Status::invalid_argument("too many commands in one batch"));
         }
         let commands = message.commands.iter().map(convert::command_in).collect();
-        let answers = self.proposer()?.propose_here(commands).await;
-        let outcomes = answers.into_iter().map(|answer| peer::ProposeOutcome {
-            outcome: Some(outcome_out(answer)),
+        let responses = self.proposer()?.propose_here(commands).await;
+        let outcomes = responses.into_iter().map(|response| peer::ProposeOutcome {
+            outcome: Some(outcome_out(response)),
         });
         Ok(Response::new(peer::ProposeResponse {
             outcomes: outcomes.collect(),
@@ -436,9 +436,9 @@ impl peer_server::Peer for PeerService {
     }
 }
 
-fn outcome_out(answer: Result<crate::state::Response, ProposeError>) -> propose_outcome::Outcome {
-    match answer {
-        Ok(response) => propose_outcome::Outcome::Answer(answer_out(response)),
+fn outcome_out(result: Result<crate::state::Response, ProposeError>) -> propose_outcome::Outcome {
+    match result {
+        Ok(response) => propose_outcome::Outcome::Answer(response_out(response)),
         Err(ProposeError::NotLeader(leader)) => {
             propose_outcome::Outcome::NotLeader(leader.map_or(0, |leader| leader.0))
         }

@@ -226,9 +226,9 @@ impl StateMachine {
                 revision: applied.revision,
             });
             fault_point!("buggify/apply.committed");
-            for (answer, responder) in applied.answers.into_iter().zip(&mut responders) {
-                if let (Some(answer), Some(responder)) = (answer, responder) {
-                    responder.send(answer);
+            for (response, responder) in applied.responses.into_iter().zip(&mut responders) {
+                if let (Some(response), Some(responder)) = (response, responder) {
+                    responder.send(response);
                 }
             }
             self.clean_up(applied.bytes);

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_s_certificate_does_not_open_the_etcd_api() {
+    fn certificate_of_a_spare_only_member_does_not_open_the_etcd_api() {
         let mut view = view();
         assert_eq!(judge_api_client(&view, &peer(1, 5)), Ok(()));
         view.members.get_mut(&NodeId(1)).unwrap().spare_only = true;

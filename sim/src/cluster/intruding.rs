@@ -140,7 +140,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.intruders.liars += 1;
         let name = format!("liar{}", self.intruders.liars);
         let (role, standing) = match liar.is_worker {
-            true => (RoleWanted::Spare, Standing::Worker),
+            true => (RoleWanted::Spare, Standing::SpareOnly),
             false => (RoleWanted::Any, Standing::Spare),
         };
         let invitation = Invitation {
@@ -206,10 +206,10 @@ impl<E: Engine> Cluster<'_, E> {
 }
 
 /// Waits for the response of a task on another machine while a visit lasts.
-async fn awaited<E: Engine, T>(visit: &Visit<E>, answer: &Answer<T>) -> Option<T> {
+async fn awaited<E: Engine, T>(visit: &Visit<E>, response: &Answer<T>) -> Option<T> {
     let deadline = E::elapsed() + TIMEOUT;
     while !visit.is_over() && E::elapsed() < deadline {
-        if let Some(value) = answer.take() {
+        if let Some(value) = response.take() {
             return Some(value);
         }
         runtime::sleep(RETRY / 10).await;

@@ -173,7 +173,7 @@ impl<E: Engine> Cluster<'_, E> {
         match status.presence {
             Presence::Starting(why) => Some(why),
             Presence::Down => None,
-            Presence::Up if status.impairment.is_some() => status.impairment,
+            Presence::Up if status.problem.is_some() => status.problem,
             Presence::Up => (status.leader.is_none()).then(|| "it hears of no leader".to_owned()),
         }
     }
@@ -317,8 +317,8 @@ impl<E: Engine> Cluster<'_, E> {
                 self.finish(&request);
                 continue;
             }
-            let answered = request.asked.as_ref().and_then(Answer::take);
-            if answered.is_some() {
+            let responded = request.asked.as_ref().and_then(Answer::take);
+            if responded.is_some() {
                 request.asked = None;
             }
             if request.asked.is_none() || self.world.now() >= request.again {

@@ -295,9 +295,9 @@ impl<'world, E: Engine> Cluster<'world, E> {
             } else {
                 left.min(RETRY)
             };
-            let answer = self.world.until(while_unchanged, |_| condition());
-            if answer.is_some() || self.world.now() >= deadline {
-                return answer;
+            let response = self.world.until(while_unchanged, |_| condition());
+            if response.is_some() || self.world.now() >= deadline {
+                return response;
             }
         }
     }

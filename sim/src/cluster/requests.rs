@@ -97,8 +97,8 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the command was not acknowledged.
     pub fn command(&mut self, number: u16, body: Body) -> Result<Response, Failure> {
-        let answer = self.on(number, |replica| async move { replica.command(body).await })?;
-        answer.map_err(|error| match error {
+        let response = self.on(number, |replica| async move { replica.command(body).await })?;
+        response.map_err(|error| match error {
             quorate::raft::proposer::ProposeError::Unknown => Failure::Unknown,
             refused => Failure::Refused(refused.to_string()),
         })
@@ -159,7 +159,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// Writes `count` values through a node at once, each under another key. Returns how many were
     /// acknowledged.
     pub fn put_many(&mut self, number: u16, count: u32) -> u32 {
-        let answered = self.on(number, |replica| async move {
+        let responded = self.on(number, |replica| async move {
             let put = |index: u32| {
                 let key = format!("many{index}").into();
                 let body = Body::Put(PutRequest {
@@ -176,7 +176,7 @@ impl<E: Engine> Cluster<'_, E> {
             }
             acknowledged
         });
-        answered.unwrap_or(0)
+        responded.unwrap_or(0)
     }
 
     /// Writes through all nodes except `avoided` until one acknowledges. An attempt with an unknown
@@ -201,7 +201,7 @@ impl<E: Engine> Cluster<'_, E> {
         loop {
             for number in &numbers {
                 match self.put(*number, key, value) {
-                    Ok(answer) => return Ok(answer),
+                    Ok(response) => return Ok(response),
                     Err(failure) if self.world.now() >= deadline => return Err(failure),
                     Err(_) => self.world.advance(self.timing.heartbeat()),
                 }

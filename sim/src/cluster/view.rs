@@ -168,7 +168,7 @@ impl<E: Engine> Cluster<'_, E> {
                     .len()
                     > 1
             }),
-            impairment: replica
+            problem: replica
                 .and_then(|replica| replica.problem().reason().or_else(|| replica.ended())),
             digest: None,
         }

@@ -47,7 +47,7 @@ pub(crate) enum Standing {
     /// Its certificate is no member's.
     NoMember,
     /// It joined with `--role spare`.
-    Worker,
+    SpareOnly,
     /// It is a spare, which forwards the requests of its clients.
     Spare,
     /// It votes. Raft does not survive such a liar.
@@ -112,7 +112,7 @@ impl Call {
             Standing::NoMember => false,
             Standing::Voter => true,
             Standing::Spare if self == Self::Read => true,
-            Standing::Spare | Standing::Worker => matches!(
+            Standing::Spare | Standing::SpareOnly => matches!(
                 self,
                 Self::Recall
                     | Self::Report
@@ -155,13 +155,13 @@ pub(crate) async fn lie<E: Engine>(
         };
         if call.is_told_by(standing) {
             let told = tell(&peers, to, call, &mut lies);
-            let answer = runtime::timeout(TIMEOUT, told).await;
-            let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("")));
+            let response = runtime::timeout(TIMEOUT, told).await;
+            let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("")));
             assert!(
-                answer.is_err() || call.may_succeed(standing),
+                response.is_err() || call.may_succeed(standing),
                 "node {to} carried out {call:?} for a liar, who is {standing:?}"
             );
-            let code = answer.err().map_or(Code::Ok, |status| status.code());
+            let code = response.err().map_or(Code::Ok, |status| status.code());
             // With these two codes the node may not have received the lie.
             if !matches!(code, Code::Unavailable | Code::DeadlineExceeded) {
                 visit.count("lie-heard", format!("{call:?} {to} {code:?}"));

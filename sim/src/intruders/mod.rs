@@ -79,7 +79,7 @@ impl<E: Engine> Visit<E> {
     }
 
     /// Waits for `time`, or until the visit is over.
-    pub(crate) async fn rest(&self, time: Duration) {
+    pub(crate) async fn wait(&self, time: Duration) {
         let until = E::elapsed() + time;
         while !self.is_over() && E::elapsed() < until {
             let left = until.saturating_sub(E::elapsed());

@@ -86,7 +86,7 @@ pub(crate) async fn bother<E: Engine>(visit: Visit<E>, ports: Ports, seed: Seed)
             drop(runtime::timeout(LONGEST, stranger.play(trick)).await);
         }));
         visit
-            .rest(Duration::from_millis(rng.random_range(20..200)))
+            .wait(Duration::from_millis(rng.random_range(20..200)))
             .await;
     }
 }
@@ -115,21 +115,21 @@ impl<E: Engine> Stranger<E> {
                 for _ in 0..self.rng.random_range(1..=BURST) {
                     held.push(self.connect(address, trick).await?);
                 }
-                self.visit.rest(stay).await;
+                self.visit.wait(stay).await;
             }
             Trick::Garbage => {
                 let mut stream = self.connect(address, trick).await?;
                 let mut bytes = vec![0; self.rng.random_range(1..5000)];
                 self.rng.fill_bytes(&mut bytes);
                 stream.write_all(&bytes).await?;
-                self.visit.rest(stay).await;
+                self.visit.wait(stay).await;
             }
             Trick::HalfHandshake => {
                 let mut stream = self.connect(address, trick).await?;
                 let hello = self.hello()?;
                 let sent = self.rng.random_range(1..=hello.len());
                 stream.write_all(&hello[..sent]).await?;
-                self.visit.rest(stay).await;
+                self.visit.wait(stay).await;
             }
             Trick::HalfFrames if to_peers => {
                 let view = &ports.view;
@@ -257,7 +257,7 @@ impl<E: Engine> Stranger<E> {
         }
         stream.write_all(&sent).await?;
         stream.flush().await?;
-        self.visit.rest(stay).await;
+        self.visit.wait(stay).await;
         Ok(())
     }
 }

@@ -120,7 +120,7 @@ fn named_points_strike_and_the_run_repeats<E: Engine>() {
         same(&first, &second).unwrap_or_else(|difference| panic!("{difference}"));
         points.extend(fired);
     }
-    assert!(points.len() >= 4, "only {points:?} made impairment");
+    assert!(points.len() >= 4, "only {points:?} had an effect");
     let (_, fired) = run(Seed::new(4), false);
     assert!(fired.is_empty(), "{fired:?}");
 }

@@ -126,12 +126,12 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
         Ok(first) => first.unwrap_or_default(),
         Err(status) if is_stream => {
             let content = ending(&status);
-            return answer(http_status(status.code()), Body::page(content));
+            return json_response(http_status(status.code()), Body::page(content));
         }
         Err(status) => return refuse(&status),
     };
     if texts.text.is_none() && !is_stream {
-        return answer(StatusCode::OK, Body::page(first));
+        return json_response(StatusCode::OK, Body::page(first));
     }
     let state = (Some(first), texts);
     let pieces = futures_util::stream::try_unfold(state, async |(first, mut texts)| {
@@ -142,7 +142,7 @@ pub(super) async fn respond(response: Response<Body>, method: &'static Method) -
         Ok::<_, Status>(piece.map(|piece| (Frame::data(piece), (None, texts))))
     });
     let body = tonic::body::Body::new(StreamBody::new(pieces));
-    answer(StatusCode::OK, Body::from(body))
+    json_response(StatusCode::OK, Body::from(body))
 }
 
 /// The response to a request that failed.
@@ -153,7 +153,7 @@ pub(super) fn refuse(status: &Status) -> Response<Body> {
         "code": status.code() as i32,
         "message": status.message(),
     });
-    answer(http_status(status.code()), Body::page(content.to_string()))
+    json_response(http_status(status.code()), Body::page(content.to_string()))
 }
 
 /// The last line of a stream that failed.
@@ -165,7 +165,7 @@ fn ending(status: &Status) -> Bytes {
     Bytes::from(format!("{}\n", json!({ "error": error })))
 }
 
-fn answer(status: StatusCode, body: Body) -> Response<Body> {
+fn json_response(status: StatusCode, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, JSON);

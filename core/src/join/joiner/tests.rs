@@ -95,12 +95,14 @@ fn a_relay_cannot_change_the_members() {
     other.leader = Some(NodeId(666));
     let earlier = signed_answer::sign(&genuine, b"another node's".to_vec(), &other);
     let changes: [&dyn Fn(&mut Admitted); 4] = [
-        &|answer| answer.view = earlier.view.clone(),
-        &|answer| answer.signature.clear(),
-        &|answer| *answer = signed_answer::sign(&authority(2), answer.certificate.to_vec(), &other),
-        &|answer| {
-            answer.view = earlier.view.clone();
-            answer.signature = earlier.signature.clone();
+        &|response| response.view = earlier.view.clone(),
+        &|response| response.signature.clear(),
+        &|response| {
+            *response = signed_answer::sign(&authority(2), response.certificate.to_vec(), &other)
+        },
+        &|response| {
+            response.view = earlier.view.clone();
+            response.signature = earlier.signature.clone();
         },
     ];
     for change in changes {

@@ -131,11 +131,11 @@ async fn in_turn<T: Send + 'static>(
 ) -> T {
     let permit = Arc::clone(permits).acquire_owned().await;
     runtime::blocking(move || {
-        let answer = job();
+        let response = job();
         // The permit is released only here, because a job keeps running after its client has gone
         // away.
         drop(permit);
-        answer
+        response
     })
     .await
 }
@@ -199,19 +199,19 @@ impl Backend for EtcdBackend {
     }
 
     async fn range(&self, request: RangeRequest, total: Total) -> Result<RangeResponse, ReadError> {
-        if let Some(answer) = self.noted(self.range_held(&request, total).await)? {
-            return Ok(answer);
+        if let Some(response) = self.noted(self.range_held(&request, total).await)? {
+            return Ok(response);
         }
         let readers = self.noted(self.replica.serving_readers().await)?;
         let readers = readers.ok_or_else(closed)?;
-        let answer = if request.range_end.is_empty() {
+        let response = if request.range_end.is_empty() {
             // This read takes a few microseconds, less than a hand-over to another thread.
             readers.with(|reader| reader.range_with(&request, total))
         } else {
             self.scan(move || readers.with(|reader| reader.range_with(&request, total)))
                 .await
         };
-        self.noted(answer)
+        self.noted(response)
     }
 
     fn feed(&self) -> Option<Feed> {

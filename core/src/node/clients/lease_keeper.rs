@@ -239,8 +239,8 @@ impl LeaseKeeper {
             leases,
             counted_in_term,
         };
-        let answer = self.replica.command(Body::LeaseCheckpoint(checkpoint));
-        match answer.await {
+        let response = self.replica.command(Body::LeaseCheckpoint(checkpoint));
+        match response.await {
             Ok(Response::System(_)) => Ok(()),
             // A renewal may be repeated, so every failure may be called temporary.
             _ => Err(EtcdError::LeaderChanged),
@@ -282,15 +282,15 @@ impl LeaseKeeper {
         let mut leader = LeaseClient::new(self.replica.peers().channel(leader));
         let renewing = async {
             let request = LeaseKeepAliveRequest { id: id.0 };
-            let mut answers = leader
+            let mut responses = leader
                 .lease_keep_alive(as_root(tokio_stream::once(request)))
                 .await?
                 .into_inner();
-            answers.next().await.transpose()
+            responses.next().await.transpose()
         };
         // A renewal may be repeated, so every failure may be called temporary.
-        let answer = renewing.await.map_err(|_status| EtcdError::LeaderChanged)?;
-        let ttl = answer.ok_or(EtcdError::LeaderChanged)?.ttl;
+        let response = renewing.await.map_err(|_status| EtcdError::LeaderChanged)?;
+        let ttl = response.ok_or(EtcdError::LeaderChanged)?.ttl;
         Ok((ttl > 0).then_some(ttl))
     }
 
@@ -301,14 +301,14 @@ impl LeaseKeeper {
             keys: false,
         };
         let asking = leader.lease_time_to_live(as_root(request));
-        let answer = runtime::timeout(self.replica.timing().request_timeout(), asking).await;
-        let answer = answer.map_err(|_elapsed| EtcdError::Timeout)?;
-        let answer = answer
+        let response = runtime::timeout(self.replica.timing().request_timeout(), asking).await;
+        let response = response.map_err(|_elapsed| EtcdError::Timeout)?;
+        let response = response
             .map_err(|_status| EtcdError::LeaderChanged)?
             .into_inner();
-        Ok((answer.ttl >= 0).then_some(TimeLeft {
-            granted_seconds: answer.granted_ttl,
-            seconds: answer.ttl,
+        Ok((response.ttl >= 0).then_some(TimeLeft {
+            granted_seconds: response.granted_ttl,
+            seconds: response.ttl,
         }))
     }
 
@@ -375,7 +375,7 @@ impl LeaseKeeper {
             }))
         };
         let revoked = join_all(expired.into_iter().map(revoke)).await;
-        let is_revoked = |answer: &_| matches!(answer, Ok(Response::LeaseRevoke(_)));
+        let is_revoked = |response: &_| matches!(response, Ok(Response::LeaseRevoke(_)));
         if !revoked.iter().all(is_revoked) {
             // The caller retries after a backoff.
             return Err(EtcdError::Timeout);

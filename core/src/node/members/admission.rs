@@ -203,7 +203,7 @@ impl Admission {
 pub(crate) async fn propose(replica: &Replica, body: Body) -> Result<SystemResponse, InviteError> {
     match replica.command(body).await? {
         Response::Rejected(rejection) => Err(InviteError::Rejected(rejection)),
-        Response::System(answer) => Ok(answer),
+        Response::System(response) => Ok(response),
         _ => Ok(SystemResponse::Done),
     }
 }
@@ -252,9 +252,9 @@ impl Host for Admission {
             return Proposal::Undecided;
         }
         fault_point!("buggify/join.judged");
-        let answer = propose(&self.node.replica, Body::MemberAdmit(admission)).await;
+        let response = propose(&self.node.replica, Body::MemberAdmit(admission)).await;
         fault_point!("buggify/join.admitted");
-        match answer {
+        match response {
             Ok(SystemResponse::Admitted(member)) => Proposal::Admitted(member),
             Err(InviteError::Rejected(rejection)) => Proposal::Rejected(rejection),
             Ok(SystemResponse::Done) | Err(_) => Proposal::Undecided,
@@ -278,8 +278,8 @@ impl Host for Admission {
         let Ok(Decider::There(mut leader)) = self.leader.decider() else {
             return None;
         };
-        let answer = leader.relay(self.leader.in_time(request)).await;
-        answer
+        let response = leader.relay(self.leader.in_time(request)).await;
+        response
             .inspect_err(|status| {
                 tracing::info!(status = status.message(), "a join could not be relayed");
             })

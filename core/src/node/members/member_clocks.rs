@@ -55,8 +55,8 @@ impl MemberClocks {
         let limit = self.replica.timing().election().1;
         let others = self.members.holders();
         let asked = others.into_iter().map(|node| peers.report(node, limit));
-        let answers = join_all(asked).await.into_iter().flatten();
-        let clocks = answers.map(|report| WallTime::from_millis(report.wall_ms));
+        let responses = join_all(asked).await.into_iter().flatten();
+        let clocks = responses.map(|report| WallTime::from_millis(report.wall_ms));
         (runtime::now(), median(runtime::wall(), clocks))
     }
 }

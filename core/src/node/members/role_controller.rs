@@ -418,15 +418,15 @@ impl RoleController {
             let report = peers.report(node, ROUND).await?;
             Some((node, report))
         });
-        let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let mut responses: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         if due.contains(&here.node) {
-            answers.extend(self.status.report().await.ok().map(|own| (here.node, own)));
+            responses.extend(self.status.report().await.ok().map(|own| (here.node, own)));
         }
         let receives_log = |node: NodeId| {
             let mut in_raft = raft_status.membership.membership().nodes();
             in_raft.any(|(known, _)| *known == node)
         };
-        for (node, report) in answers {
+        for (node, report) in responses {
             let mut informed = (report.leader == here.node.0).then_some(report.view_index);
             // A member that receives the log learns the member view from it, with three exceptions.
             // A standby may not have begun its log yet. A member may have been made a spare by an

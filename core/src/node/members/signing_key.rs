@@ -98,7 +98,7 @@ mod tests {
     use crate::runtime;
 
     #[tokio::test]
-    async fn standby_that_did_not_answer_in_time_gets_no_certificate_for_a_voter() {
+    async fn standby_that_did_not_respond_in_time_gets_no_certificate_for_a_voter() {
         let files = IdentityFiles::new(runtime::disk(), std::path::Path::new("unused"));
         let key = SigningKey::new(files, None);
         let standby = NodeId(2);

@@ -97,8 +97,8 @@ impl StatusBoard {
                 self.problem()
             )));
         };
-        let answer = leader.status(self.leader.in_time(StatusRequest {})).await;
-        let answer = answer.map_err(|status| {
+        let response = leader.status(self.leader.in_time(StatusRequest {})).await;
+        let response = response.map_err(|status| {
             let (view, leader) = (self.node.members.view(), self.leader.leader());
             let row = leader.and_then(|leader| view.members.get(&leader));
             let name = row.map_or("the node", |row| &row.name);
@@ -108,7 +108,7 @@ impl StatusBoard {
                 self.problem()
             ))
         })?;
-        Ok(answer.into_inner())
+        Ok(response.into_inner())
     }
 
     /// Reasons that may keep this node from its leader, to be appended to an error.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::alarms::Raised;
 use super::auth::{Auth, SharedAuth};
-use super::change::{AnswerReader, Change, Failure, Listening};
+use super::change::{Change, Failure, Listening, ResponseReader};
 use super::counters::{self, Counters};
 use super::error::{Rejection, StateError};
 use super::feed::{FeedWriter, LeaseChange, Published};
@@ -130,7 +130,7 @@ impl<'s> Batch<'s> {
         command: Option<&Command>,
         membership: Option<&Membership>,
     ) -> Result<Response, StateError> {
-        self.entry(log_id, command, membership, AnswerReader::Client)
+        self.entry(log_id, command, membership, ResponseReader::Client)
     }
 
     /// Like [`Batch::apply`], for an entry whose response no client waits for. Data that only the
@@ -142,7 +142,7 @@ impl<'s> Batch<'s> {
         command: Option<&Command>,
         membership: Option<&Membership>,
     ) -> Result<Response, StateError> {
-        self.entry(log_id, command, membership, AnswerReader::None)
+        self.entry(log_id, command, membership, ResponseReader::None)
     }
 
     fn entry(
@@ -150,7 +150,7 @@ impl<'s> Batch<'s> {
         log_id: LogId,
         command: Option<&Command>,
         membership: Option<&Membership>,
-        reader: AnswerReader,
+        reader: ResponseReader,
     ) -> Result<Response, StateError> {
         assert!(
             self.counters
@@ -261,7 +261,7 @@ impl<'s> Batch<'s> {
         log_id: LogId,
         caller: Option<&Caller>,
         body: &Body,
-        reader: AnswerReader,
+        reader: ResponseReader,
     ) -> Result<Response, Failure> {
         auth_tables::check(self.auth, self.connection, caller, body)?;
         self.raised.check(body)?;

@@ -30,7 +30,7 @@ pub enum Listening {
 
 /// Whether a client waits for the response to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AnswerReader {
+pub(super) enum ResponseReader {
     /// A client waits, so the response is complete.
     Client,
     /// No client waits, so data that only the response needs are not read. The resulting state is
@@ -77,9 +77,9 @@ pub(super) struct Change<'b, 'c> {
     pub(super) keyspace: &'b mut Keyspace<'c>,
     pub(super) counters: &'b mut Counters,
     listening: Listening,
-    reader: AnswerReader,
+    reader: ResponseReader,
     /// Size of the transaction's response so far.
-    answered: usize,
+    response_bytes: usize,
     /// Whether data beyond [`LONGEST_ANSWER`] were requested and left out.
     left_out: bool,
     changes: i64,
@@ -93,14 +93,14 @@ impl<'b, 'c> Change<'b, 'c> {
         keyspace: &'b mut Keyspace<'c>,
         counters: &'b mut Counters,
         listening: Listening,
-        reader: AnswerReader,
+        reader: ResponseReader,
     ) -> Self {
         Self {
             keyspace,
             counters,
             listening,
             reader,
-            answered: 0,
+            response_bytes: 0,
             left_out: false,
             changes: 0,
             events: Vec::new(),
@@ -109,20 +109,20 @@ impl<'b, 'c> Change<'b, 'c> {
     }
 
     /// Whether data that only the response needs shall be read.
-    pub(super) fn reads_answer(&mut self) -> bool {
-        let reads_answer = self.reader == AnswerReader::Client;
-        let fits = !self.left_out && self.answered <= LONGEST_ANSWER;
-        self.left_out |= reads_answer && !fits;
-        reads_answer && fits
+    pub(super) fn reads_response(&mut self) -> bool {
+        let reads_response = self.reader == ResponseReader::Client;
+        let fits = !self.left_out && self.response_bytes <= LONGEST_ANSWER;
+        self.left_out |= reads_response && !fits;
+        reads_response && fits
     }
 
     /// Adds to the size of the transaction's response.
-    pub(super) fn add_to_answer(&mut self, bytes: usize) {
-        self.answered += bytes;
+    pub(super) fn add_to_response(&mut self, bytes: usize) {
+        self.response_bytes += bytes;
     }
 
     /// Reads no more for the response, because a part of it is too large.
-    pub(super) fn give_answer_up(&mut self) {
+    pub(super) fn give_response_up(&mut self) {
         self.left_out = true;
     }
 
@@ -164,7 +164,7 @@ impl<'b, 'c> Change<'b, 'c> {
     pub(super) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, StateError> {
         let before = self.keyspace.newest(&request.key)?;
         let existing = before.filter(KeyVersion::exists);
-        let tells_previous = request.prev_kv && self.reads_answer();
+        let tells_previous = request.prev_kv && self.reads_response();
         let old_value = match &existing {
             Some(existing)
                 if tells_previous
@@ -303,10 +303,10 @@ impl<'b, 'c> Change<'b, 'c> {
         &mut self,
         key: &Bytes,
         existing: &KeyVersion,
-        answer: bool,
+        is_requested: bool,
     ) -> Result<Option<KeyValue>, StateError> {
-        let answer = answer && self.reads_answer();
-        let wanted = answer || self.listening == Listening::EventsWithPrevious;
+        let is_returned = is_requested && self.reads_response();
+        let wanted = is_returned || self.listening == Listening::EventsWithPrevious;
         let previous = if wanted {
             Some(existing.key_value(key.clone(), self.keyspace.value(key, existing)?))
         } else {
@@ -331,8 +331,8 @@ impl<'b, 'c> Change<'b, 'c> {
             };
             self.tell(EventType::Delete, kv, previous.clone());
         }
-        Ok(previous.filter(|_| answer).inspect(|kv| {
-            self.add_to_answer(size_of::<KeyValue>() + kv.key.len() + kv.value.len());
+        Ok(previous.filter(|_| is_returned).inspect(|kv| {
+            self.add_to_response(size_of::<KeyValue>() + kv.key.len() + kv.value.len());
         }))
     }
 

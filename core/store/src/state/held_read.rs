@@ -42,6 +42,10 @@ pub(super) fn range(
         Err(StateError::Closed.into())
     };
     let mut slices = Slices::first_only(MOST_KEYS, MOST_BYTES, give_up);
-    let answer = range::range(connection, view, request, total, &mut slices);
-    if is_long { Ok(None) } else { answer.map(Some) }
+    let response = range::range(connection, view, request, total, &mut slices);
+    if is_long {
+        Ok(None)
+    } else {
+        response.map(Some)
+    }
 }

@@ -27,7 +27,7 @@
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
 //! | `feed`, `lease_clock` | the newest changes, in memory; when leases expire |
-//! | `response`, `error` | answers, rejections, and failures of this node |
+//! | `response`, `error` | responses, rejections, and failures of this node |
 //!
 //! # Durability
 //!
@@ -277,11 +277,11 @@ impl State {
         // A read may make SQLite write changed pages, to get room in its cache.
         self.connection.check_writable()?;
         let view = range::View::of(&self.counters);
-        let answer = held_read::range(&self.connection, view, request, total);
-        if matches!(answer, Err(ReadError::State(StateError::Database(_)))) {
+        let response = held_read::range(&self.connection, view, request, total);
+        if matches!(response, Err(ReadError::State(StateError::Database(_)))) {
             self.lose(held);
         }
-        answer
+        response
     }
 
     /// Rolls the held batches back. The log still has their entries.

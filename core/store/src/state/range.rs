@@ -303,10 +303,10 @@ mod tests {
         }
 
         fn apply(&mut self, body: Body) {
-            self.answer(body);
+            self.respond(body);
         }
 
-        fn answer(&mut self, body: Body) -> Response {
+        fn respond(&mut self, body: Body) -> Response {
             self.index += 1;
             let log_id = LogId {
                 term: 1,
@@ -435,17 +435,17 @@ mod tests {
             ..RangeRequest::default()
         };
         let mut pauses = 0;
-        let answer = reader.range_while(&request, Total::Counted, &mut || {
+        let response = reader.range_while(&request, Total::Counted, &mut || {
             pauses += 1;
             written.apply(put(7, 2));
             let revision = written.reader().revisions().unwrap().current.0;
             let physical = true;
             written.apply(Body::Compact(CompactionRequest { revision, physical }));
         });
-        let answer = answer.unwrap();
+        let response = response.unwrap();
         assert_eq!(pauses, 1, "the second time it is not let go of");
-        assert_eq!((answer.count, &answer.kvs[7].value[..1]), (8, &[2][..]));
-        assert_eq!(answer.header.unwrap().revision, 10);
+        assert_eq!((response.count, &response.kvs[7].value[..1]), (8, &[2][..]));
+        assert_eq!(response.header.unwrap().revision, 10);
         let gone = RangeRequest {
             revision: 5,
             ..request
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_takes_effect_though_its_answer_is_too_large() {
+    fn a_write_takes_effect_though_its_response_is_too_large() {
         let mut written = Written::new();
         for number in 0..70 {
             written.apply(Body::Put(PutRequest {
@@ -498,8 +498,8 @@ mod tests {
             range_end: key(70),
             prev_kv: true,
         });
-        assert!(matches!(written.answer(read), Response::AnswerTooLarge));
-        assert!(matches!(written.answer(delete), Response::AnswerTooLarge));
+        assert!(matches!(written.respond(read), Response::AnswerTooLarge));
+        assert!(matches!(written.respond(delete), Response::AnswerTooLarge));
         assert_eq!(written.reader().range(&all).unwrap().count, 0);
     }
 

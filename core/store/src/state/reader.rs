@@ -191,7 +191,7 @@ impl Reader {
             Err(ReadError::Rejected(Rejection::Compacted)) => {
                 self.range_in_slices(None, request, total, meanwhile)
             }
-            answer => answer,
+            response => response,
         }
     }
 
@@ -415,14 +415,14 @@ where
     E: From<StateError>,
 {
     run(connection, "BEGIN")?;
-    let answer = read(connection);
+    let response = read(connection);
     // SQLite ends the transaction itself when it finds damage.
     if !connection.is_autocommit() {
         // Nothing was written, so a rollback loses nothing. The connection must leave the
         // transaction in any case.
         run(connection, "COMMIT").or_else(|_| run(connection, "ROLLBACK"))?;
     }
-    answer
+    response
 }
 
 /// Ends the transaction of a read and begins another, which may see a later commit.

@@ -45,11 +45,11 @@ impl Readers {
             Some(reader) => reader,
             None => Reader::open(&self.databases)?,
         };
-        let answer = read(&reader);
+        let result = read(&reader);
         let mut idle = idle();
         if idle.len() < KEPT {
             idle.push(reader);
         }
-        answer
+        result
     }
 }

@@ -119,7 +119,7 @@ impl Change<'_, '_> {
                 }
                 None => unreachable!("an empty operation does not pass validation"),
             };
-            self.add_to_answer(match &response {
+            self.add_to_response(match &response {
                 Response::ResponseRange(response) => response.encoded_len(),
                 Response::ResponsePut(response) => response.encoded_len(),
                 // Their parts are counted already.
@@ -138,7 +138,7 @@ impl Change<'_, '_> {
     }
 
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, StateError> {
-        if !self.reads_answer() {
+        if !self.reads_response() {
             return Ok(RangeResponse::default());
         }
         // The writer sees one state, with its own changes, until it commits.
@@ -155,7 +155,7 @@ impl Change<'_, '_> {
         read.or_else(|error| match error {
             ReadError::State(error) => Err(error),
             ReadError::TooLong => {
-                self.give_answer_up();
+                self.give_response_up();
                 Ok(RangeResponse::default())
             }
             ReadError::Rejected(rejection) => {

@@ -93,8 +93,8 @@ async fn converse(stream: UnixStream, services: Arc<Services>) {
     let connection = Arc::new(Connection::new("admin".to_owned(), ()));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let request = request.map(RequestBody::from);
-        let answered = Arc::clone(&services).handle(Arc::clone(&connection), request);
-        async move { Ok::<_, Infallible>(answered.await) }
+        let response = Arc::clone(&services).handle(Arc::clone(&connection), request);
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -125,7 +125,7 @@ mod tests {
             fs::set_permissions(path.short(), PermissionsExt::from_mode(mode)).unwrap();
             drop(listen(&path).unwrap());
         }
-        let _answers = listen(&path).unwrap();
+        let _listener = listen(&path).unwrap();
         assert!(listen(&path).is_err(), "it is in use");
     }
 }

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_be_there_or_not() {
+    fn a_write_without_a_response_may_be_there_or_not() {
         let ledger = ledger(&[("a", Outcome::Unknown), ("b", Outcome::Unknown)]);
         let judgement = ledger.judge(&found(&["a"]));
         assert!(judgement.lost.is_empty());

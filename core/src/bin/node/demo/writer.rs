@@ -84,8 +84,8 @@ impl Writer {
                 ..PutRequest::default()
             };
             let begun = Instant::now();
-            let answer = tokio::time::timeout(RESPONSE_LIMIT, kv.put(put)).await;
-            let outcome = match answer {
+            let response = tokio::time::timeout(RESPONSE_LIMIT, kv.put(put)).await;
+            let outcome = match response {
                 Ok(Ok(_)) => Outcome::Acknowledged,
                 Ok(Err(_)) | Err(_) => Outcome::Unknown,
             };

@@ -81,8 +81,8 @@ impl Cluster {
         let channel = Channel::connect(&self.places[0].endpoint()).await.ok()?;
         let mut cluster = ClusterClient::with_origin(channel.clone(), channel.origin());
         let request = cluster.member_list(MemberListRequest { linearizable: true });
-        let answer = tokio::time::timeout(RESPONSE_LIMIT, request).await.ok()?;
-        let members = answer.ok()?.into_inner().members;
+        let response = tokio::time::timeout(RESPONSE_LIMIT, request).await.ok()?;
+        let members = response.ok()?.into_inner().members;
         Some(members.iter().filter(|member| !member.is_learner).count())
     }
 
@@ -191,9 +191,9 @@ impl Cluster {
             .await
             .ok()?;
         let mut maintenance = channel.maintenance();
-        let answer = maintenance.status(StatusRequest {});
-        let answer = tokio::time::timeout(RESPONSE_LIMIT, answer).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        let response = maintenance.status(StatusRequest {});
+        let response = tokio::time::timeout(RESPONSE_LIMIT, response).await;
+        Some(response.ok()?.ok()?.into_inner())
     }
 
     /// Fails with the last log lines if the process has ended by itself.
@@ -224,6 +224,6 @@ async fn write(endpoint: &Endpoint) -> Option<()> {
         key: READY_KEY.into(),
         ..PutRequest::default()
     };
-    let answer = tokio::time::timeout(RESPONSE_LIMIT, async { channel.kv().put(put).await });
-    answer.await.ok()?.ok().map(drop)
+    let response = tokio::time::timeout(RESPONSE_LIMIT, async { channel.kv().put(put).await });
+    response.await.ok()?.ok().map(drop)
 }

@@ -105,8 +105,8 @@ fn join_line(path: &Path, member: &NodeLocation) -> Result<String, Failure> {
         .arg(&member.directory)
         .output()
         .context(Exit::Failed, "running add-node")?;
-    let answer: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    match answer["line"].as_str() {
+    let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    match response["line"].as_str() {
         Some(line) if output.status.success() => Ok(line.to_owned()),
         _ => {
             let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -9,10 +9,10 @@ use std::path::Path;
 use tonic::{Code, Status};
 
 pub(super) fn ask(data_dir: &Path) -> Result<Answer, Failure> {
-    let answer = call(data_dir, async |mut node| {
+    let response = call(data_dir, async |mut node| {
         Ok(node.status(StatusRequest {}).await)
     })?;
-    match answer {
+    match response {
         Ok(reply) => Ok(seen(&reply.into_inner())),
         Err(status) if status.code() == Code::Unavailable => Ok(unseen(&status)),
         Err(status) => Err(status.into()),

@@ -75,19 +75,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             remote::ask(&arguments.endpoints)
         }
     };
-    let mut answer = ask();
+    let mut response = ask();
     let deadline = std::time::Instant::now() + arguments.timeout;
-    while arguments.wait_ready && !is_ready(&answer) && std::time::Instant::now() < deadline {
+    while arguments.wait_ready && !is_ready(&response) && std::time::Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(100));
-        answer = ask();
+        response = ask();
     }
-    let answer = answer?;
+    let response = response?;
     match arguments.output {
-        Output::Text => say!("{}", answer.text.trim_end()),
-        Output::Json => say!("{:#}", answer.json),
-        Output::Yaml => print::text(&yaml::block(&answer.json)),
+        Output::Text => say!("{}", response.text.trim_end()),
+        Output::Json => say!("{:#}", response.json),
+        Output::Yaml => print::text(&yaml::block(&response.json)),
     }
-    answer.refusal.map_or(Ok(()), Err)
+    response.refusal.map_or(Ok(()), Err)
 }
 
 /// The output, and the exit code that goes with it.
@@ -98,6 +98,8 @@ struct Answer {
     refusal: Option<Failure>,
 }
 
-fn is_ready(answer: &Result<Answer, Failure>) -> bool {
-    answer.as_ref().is_ok_and(|answer| answer.refusal.is_none())
+fn is_ready(response: &Result<Answer, Failure>) -> bool {
+    response
+        .as_ref()
+        .is_ok_and(|response| response.refusal.is_none())
 }

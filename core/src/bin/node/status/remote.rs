@@ -43,12 +43,12 @@ async fn look(endpoints: &[Endpoint]) -> Result<View, Failure> {
     for endpoint in endpoints {
         match members(endpoint).await {
             Ok(members) => {
-                let mut answers = Vec::with_capacity(members.len());
+                let mut responses = Vec::with_capacity(members.len());
                 for member in members {
-                    let answer = answer_of(&member).await;
-                    answers.push((member, answer));
+                    let response = status_of(&member).await;
+                    responses.push((member, response));
                 }
-                return Ok(View::new(&answers));
+                return Ok(View::new(&responses));
             }
             Err(failure) => last = failure,
         }
@@ -64,25 +64,25 @@ async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
     let request = cluster.member_list(MemberListRequest {
         linearizable: false,
     });
-    let answer = tokio::time::timeout(RESPONSE_LIMIT, request)
+    let response = tokio::time::timeout(RESPONSE_LIMIT, request)
         .await
         .context(Exit::Unreachable, &what)?;
-    Ok(answer
+    Ok(response
         .context(Exit::Unreachable, &what)?
         .into_inner()
         .members)
 }
 
 /// The member's status, from the first of its addresses that responds.
-async fn answer_of(member: &Member) -> Option<StatusResponse> {
+async fn status_of(member: &Member) -> Option<StatusResponse> {
     for url in &member.client_ur_ls {
-        let answer = async {
+        let response = async {
             let channel = Channel::connect(&Endpoint::parse(url).ok()?).await.ok()?;
-            let answer = channel.maintenance().status(StatusRequest {}).await.ok()?;
-            Some(answer.into_inner())
+            let response = channel.maintenance().status(StatusRequest {}).await.ok()?;
+            Some(response.into_inner())
         };
-        if let Ok(Some(answer)) = tokio::time::timeout(RESPONSE_LIMIT, answer).await {
-            return Some(answer);
+        if let Ok(Some(response)) = tokio::time::timeout(RESPONSE_LIMIT, response).await {
+            return Some(response);
         }
     }
     None

@@ -50,16 +50,16 @@ enum State {
 }
 
 impl View {
-    pub(super) fn new(answers: &[(Member, Option<StatusResponse>)]) -> Self {
+    pub(super) fn new(responses: &[(Member, Option<StatusResponse>)]) -> Self {
         let headers = || {
-            answers
+            responses
                 .iter()
-                .filter_map(|(_, answer)| answer.as_ref()?.header.as_ref())
+                .filter_map(|(_, response)| response.as_ref()?.header.as_ref())
         };
         let cluster = headers()
             .next()
             .map(|header| hexadecimal(header.cluster_id));
-        let nodes: Vec<NodeView> = answers.iter().map(NodeView::new).collect();
+        let nodes: Vec<NodeView> = responses.iter().map(NodeView::new).collect();
         let voters = || nodes.iter().filter(|node| node.role == "voter");
         let counted = Voters {
             total: voters().count(),
@@ -133,12 +133,12 @@ impl View {
 }
 
 impl NodeView {
-    fn new((member, answer): &(Member, Option<StatusResponse>)) -> Self {
-        let answer = answer.as_ref();
-        let state = match answer {
+    fn new((member, response): &(Member, Option<StatusResponse>)) -> Self {
+        let response = response.as_ref();
+        let state = match response {
             None => State::Silent,
-            Some(answer) if answer.leader == 0 => State::Leaderless,
-            Some(answer) if answer.leader == member.id => State::Leads,
+            Some(response) if response.leader == 0 => State::Leaderless,
+            Some(response) if response.leader == member.id => State::Leads,
             Some(_) => State::Follows,
         };
         Self {
@@ -150,12 +150,12 @@ impl NodeView {
                 "voter"
             },
             state,
-            applied: answer.map(|answer| answer.raft_applied_index),
-            revision: answer.and_then(|answer| Some(answer.header.as_ref()?.revision)),
-            database_bytes: answer.map(|answer| answer.db_size),
-            version: answer.map(|answer| answer.version.clone()),
-            errors: answer
-                .map(|answer| answer.errors.clone())
+            applied: response.map(|response| response.raft_applied_index),
+            revision: response.and_then(|response| Some(response.header.as_ref()?.revision)),
+            database_bytes: response.map(|response| response.db_size),
+            version: response.map(|response| response.version.clone()),
+            errors: response
+                .map(|response| response.errors.clone())
                 .unwrap_or_default(),
             clients: member.client_ur_ls.clone(),
         }
@@ -201,7 +201,7 @@ mod tests {
         }
     }
 
-    fn answer(leader: u64) -> Option<StatusResponse> {
+    fn response(leader: u64) -> Option<StatusResponse> {
         let header = ResponseHeader {
             cluster_id: u64::MAX,
             revision: 7,
@@ -215,11 +215,11 @@ mod tests {
     }
 
     #[test]
-    fn three_voters_that_answer_survive_one() {
+    fn three_voters_that_respond_survive_one() {
         let view = View::new(&[
-            (member(1), answer(1)),
-            (member(2), answer(1)),
-            (member(3), answer(1)),
+            (member(1), response(1)),
+            (member(2), response(1)),
+            (member(3), response(1)),
         ]);
         assert_eq!(view.survives, Some(1));
         assert_eq!(view.leader.as_deref(), Some("1"));
@@ -229,12 +229,16 @@ mod tests {
     #[test]
     fn a_configured_voter_that_is_silent_counts_for_nothing() {
         let view = View::new(&[
-            (member(1), answer(1)),
-            (member(2), answer(1)),
+            (member(1), response(1)),
+            (member(2), response(1)),
             (member(3), None),
         ]);
         assert_eq!(view.survives, Some(0));
-        let view = View::new(&[(member(1), answer(0)), (member(2), None), (member(3), None)]);
+        let view = View::new(&[
+            (member(1), response(0)),
+            (member(2), None),
+            (member(3), None),
+        ]);
         assert_eq!(view.survives, None);
         assert!(view.table().contains("NO QUORUM"));
     }
@@ -245,13 +249,13 @@ mod tests {
             is_learner: true,
             ..member(2)
         };
-        let view = View::new(&[(member(1), answer(1)), (standby, answer(1))]);
+        let view = View::new(&[(member(1), response(1)), (standby, response(1))]);
         assert_eq!((view.voters.total, view.survives), (1, Some(0)));
     }
 
     #[test]
     fn ids_are_strings_in_json() {
-        let json = View::new(&[(member(u64::MAX), answer(u64::MAX))]).json();
+        let json = View::new(&[(member(u64::MAX), response(u64::MAX))]).json();
         assert!(
             json.to_string().contains(r#""leader":"ffffffffffffffff""#),
             "{json}"
