@@ -1,6 +1,9 @@
 //! Raft over SQLite, by openraft.
 //!
-//! openraft decides. This room stores, sends and applies for it. Durability demands this order:
+//! openraft decides. This room stores, sends and applies for it. `core/docs/raft.md` has the fault
+//! model, and every departure from the Raft paper and from openraft's defaults.
+//!
+//! Durability demands this order:
 //!
 //! 1. A vote and an entry are on this node's disk before this node acknowledges them ([`log`]).
 //! 2. An entry is applied after a majority has it *and* this node's own log has it on disk
