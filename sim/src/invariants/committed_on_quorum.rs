@@ -107,6 +107,32 @@ mod tests {
         assert!(applied(9).is_err());
     }
 
+    /// Node 1 has committed entry 8 and applies it late. Meanwhile node 3 leads, and node 2 drops
+    /// the uncommitted end of its log.
+    #[test]
+    fn follower_that_truncates_after_an_entry_still_holds_it() {
+        let flushed = |host, index: usize| {
+            let event = Event::LogFlushed {
+                last: (1, index as u64),
+                after: 0,
+                entries: vec![(1, 0); index],
+            };
+            (host, event)
+        };
+        let story = |from| {
+            let last = (1, 8);
+            [
+                flushed(1, 9),
+                flushed(2, 9),
+                flushed(3, 8),
+                (2, Event::LogTruncated { from }),
+                (1, Event::Applied { last, revision: 3 }),
+            ]
+        };
+        assert_eq!(tell(CommittedOnQuorum, 5, &story(9)), Ok(()));
+        assert!(tell(CommittedOnQuorum, 5, &story(8)).is_err());
+    }
+
     #[test]
     fn standby_that_holds_an_entry_is_no_voter_that_holds_it() {
         let flushed = |host, index| (host, super::super::flushed((1, index)));
