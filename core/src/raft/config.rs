@@ -112,7 +112,8 @@ impl Timing {
             // counts as one step.
             install_snapshot_timeout: 600_000,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(snapshot_every),
-            // A follower gets a snapshot when it lags by more than the greatest length of the log.
+            // The greatest length of the log. openraft reads this only to judge whether a new
+            // learner has caught up.
             replication_lag_threshold: snapshot_every + keep,
             max_in_snapshot_log_to_keep: keep,
             purge_batch_size: (keep / 10).max(1),

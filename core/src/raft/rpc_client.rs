@@ -39,7 +39,7 @@ pub struct Network {
     pub peers: Arc<Peers>,
     /// Remembers what the peers acknowledged.
     pub log: Log,
-    /// The least timeout of an append. openraft would allow less than a heartbeat, and a follower
+    /// The least timeout of an append. openraft would allow only one heartbeat, and a follower
     /// whose fsync takes longer would be sent the same entries again and again.
     pub timeout: Duration,
     /// How long a commit notice waits for entries.
