@@ -98,7 +98,7 @@ fn a_relay_cannot_change_the_members() {
         &|response| response.view = earlier.view.clone(),
         &|response| response.signature.clear(),
         &|response| {
-            *response = signed_answer::sign(&authority(2), response.certificate.to_vec(), &other)
+            *response = signed_answer::sign(&authority(2), response.certificate.to_vec(), &other);
         },
         &|response| {
             response.view = earlier.view.clone();
