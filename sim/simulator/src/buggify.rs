@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn impairment_follows_from_the_seeds_and_some_points_make_none() {
+    fn effects_follow_from_the_seeds_and_some_points_have_none() {
         assert_eq!(met(1, 1), met(1, 1));
         assert_ne!(met(1, 1), met(2, 1));
         let silent = |run| {
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn points_that_are_off_make_no_impairment_and_every_firing_is_counted() {
+    fn points_that_are_off_have_no_effect_and_every_firing_is_counted() {
         let mut points = Points::new(Seed::new(1));
         assert!((0..1000).all(|_| points.pass_point("a").is_none() && !points.fails("b")));
         points.switch((0..).map(Seed::new).find(|run| rate(*run, "a") == 100));
