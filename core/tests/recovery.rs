@@ -1,8 +1,8 @@
 //! If a recovery is interrupted anywhere, the directory starts as it was or as it was to become, or
 //! the node says what to do.
 //!
-//! `disk_images` copies the data directory before each change, so there is a copy for every moment at
-//! which the machine could lose power.
+//! `disk_images` copies the data directory before each change, so there is a copy for every moment
+//! at which the machine could lose power.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
