@@ -1,4 +1,4 @@
-//! Hooks that only a simulator uses: fault points, planted bugs and events.
+//! Hooks that only a simulator uses: fault points, planted bugs, lowered limits and events.
 //!
 //! At a fault point a simulator may delay a task, fail an operation or cut the power. Fault points
 //! are placed where the order of events matters and where no fault of a disk or a link would strike
@@ -7,7 +7,10 @@
 //! A planted bug is a line that makes the program wrong while the bug is switched on. It shows
 //! whether a harness would find the real bug. A name is `bug/` followed by what goes wrong.
 //!
-//! Only the simulators turn on the feature `buggify`. Without it, all three compile to nothing,
+//! A limit is the size of a batch, a page or a buffer. A simulator may lower it, so that a small run
+//! reaches it. A name is `limit/` followed by what is limited.
+//!
+//! Only the simulators turn on the feature `buggify`. Without it, all of these compile to nothing,
 //! names included. `core/tests/buggify.rs` checks that all points use these macros.
 
 use std::any::Any;
@@ -113,6 +116,45 @@ macro_rules! planted {
     };
 }
 
+#[cfg(feature = "buggify")]
+thread_local! {
+    static LIMITS: std::cell::RefCell<Vec<(&'static str, usize)>> =
+        const { std::cell::RefCell::new(Vec::new()) };
+}
+
+/// Replaces the limits of these names for the rest of this thread's life.
+#[cfg(feature = "buggify")]
+pub fn set_limits(limits: Vec<(&'static str, usize)>) {
+    LIMITS.set(limits);
+}
+
+/// The function behind [`limit!`](crate::limit).
+#[cfg(feature = "buggify")]
+#[must_use]
+pub fn limit_or(name: &str, usual: usize) -> usize {
+    LIMITS.with_borrow(|limits| {
+        let found = limits.iter().find(|(known, _)| *known == name);
+        found.map_or(usual, |(_, limit)| *limit)
+    })
+}
+
+/// The usual value of a limit, unless a simulator has set another one.
+#[cfg(feature = "buggify")]
+#[macro_export]
+macro_rules! limit {
+    ($name:literal, $usual:expr) => {
+        $crate::buggify::limit_or($name, $usual)
+    };
+}
+/// The usual value of a limit, unless a simulator has set another one.
+#[cfg(not(feature = "buggify"))]
+#[macro_export]
+macro_rules! limit {
+    ($name:literal, $usual:expr) => {
+        $usual
+    };
+}
+
 /// A shipped build compiles only if the macros expand to nothing there, because a constant can
 /// neither wait nor call a runtime.
 #[cfg(not(feature = "buggify"))]
@@ -120,4 +162,5 @@ const _: () = {
     fault_point!("buggify/nothing.there");
     assert!(!fails!("buggify/nothing.there"));
     assert!(!planted!("bug/nothing.there"));
+    assert!(limit!("limit/nothing.there", 1) == 1);
 };

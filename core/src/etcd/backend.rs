@@ -13,7 +13,8 @@ use crate::metrics::Exposition;
 use crate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeResponse};
 use crate::proto::store::{Caller, Command};
 use crate::state::{
-    Auth, Changes, Feed, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft, Total,
+    Auth, Changes, Feed, Interest, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft,
+    Total,
 };
 
 /// A node, as the services see it.
@@ -31,6 +32,25 @@ pub trait Backend: Send + Sync + 'static {
         _needs: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<(), EtcdError> {
         Ok(())
+    }
+
+    /// Checks that the client's token is still valid. A stream may live longer than its token.
+    ///
+    /// # Errors
+    /// etcd's error when it is not.
+    fn check_token(&self) -> Result<(), EtcdError> {
+        Ok(())
+    }
+
+    /// Whether this node may answer from its state. A new standby may not, until it has caught up.
+    fn has_caught_up(&self) -> bool {
+        true
+    }
+
+    /// Waits until this node has applied every write that it has acknowledged. A follower passes
+    /// the leader's response on before it hears of the commit.
+    fn own_writes(&self) -> impl Future<Output = Result<(), BarrierError>> + Send {
+        std::future::ready(Ok(()))
     }
 
     /// Makes a token that proves to every node who its owner is, for some minutes. `None` if only
@@ -85,8 +105,13 @@ pub trait Backend: Send + Sync + 'static {
     fn feed(&self) -> Option<Feed>;
 
     /// Changes from revision `first` on, for watchers that are behind the feed. They include
-    /// everything that the feed had when this was called.
-    fn history(&self, first: Revision) -> impl Future<Output = Result<History, ReadError>> + Send;
+    /// everything that the feed had when this was called. With an `interest`, they are its events
+    /// of that one revision.
+    fn history(
+        &self,
+        first: Revision,
+        interest: Option<Interest>,
+    ) -> impl Future<Output = Result<History, ReadError>> + Send;
 
     /// Completes when this node has had no leader for longer than an election takes.
     fn leader_lost(&self) -> impl Future<Output = ()> + Send;
@@ -117,10 +142,10 @@ pub trait Backend: Send + Sync + 'static {
     /// The term as this node knows it.
     fn term(&self) -> Term;
 
-    /// The revision that this node has applied.
+    /// The newest revision that this node has applied or acknowledged.
     fn revision(&self) -> Revision;
 
-    /// The leader as this node knows it.
+    /// The leader, if this node has heard from it lately.
     fn leader(&self) -> Option<NodeId>;
 
     /// The members as this node knows them.
@@ -175,18 +200,6 @@ pub enum History {
     Changes(Changes),
     /// History below this revision is compacted.
     Compacted(Revision),
-}
-
-impl From<Changes> for History {
-    fn from(changes: Changes) -> Self {
-        match changes.too_large {
-            // A watcher that needs this revision has to list the keys again, as after a compaction.
-            Some(revision) if changes.revisions.is_empty() => {
-                Self::Compacted(Revision(revision.0 + 1))
-            }
-            _ => Self::Changes(changes),
-        }
-    }
 }
 
 /// The cluster and the member that respond.
@@ -276,6 +289,9 @@ pub enum BarrierError {
     /// The node is going down.
     #[error("the node is stopping")]
     Stopped,
+    /// The node is up to date, and by its newest users the client may not make the call.
+    #[error("{0}")]
+    Refused(EtcdError),
 }
 
 impl From<BarrierError> for EtcdError {
@@ -286,6 +302,7 @@ impl From<BarrierError> for EtcdError {
             BarrierError::NoQuorum => Self::Timeout,
             BarrierError::Behind => Self::TimeoutWaitingForAppliedIndex,
             BarrierError::Stopped => Self::Stopped,
+            BarrierError::Refused(error) => error,
         }
     }
 }

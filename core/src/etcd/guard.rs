@@ -18,7 +18,10 @@ use crate::etcd_file::Export;
 use crate::ids::{LeaseId, NodeId, Revision, Term};
 use crate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeResponse};
 use crate::proto::store::{Caller, Command};
-use crate::state::{Auth, Feed, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft, Total};
+use crate::runtime::planted;
+use crate::state::{
+    Auth, Feed, Interest, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft, Total,
+};
 use crate::transport::ProvenUser;
 
 /// The headers in which etcd's clients send a token: the library, and programs that speak HTTP.
@@ -85,7 +88,14 @@ pub(super) async fn admit<B: Backend>(
     let guarded = |caller| Guarded {
         backend: Arc::clone(backend),
         caller,
+        right,
+        // Only a stream of watchers looks at its token again.
+        token: claim.token.clone().filter(|_| right == Right::Watcher),
     };
+    // The client port forwards such a call. This one was forwarded by another node.
+    if !backend.has_caught_up() {
+        return Err(BarrierError::Behind.into());
+    }
     if right == Right::Anyone {
         return Ok(guarded(Ok(None)));
     }
@@ -141,6 +151,10 @@ pub(super) struct Guarded<B> {
     backend: Arc<B>,
     /// The error if the client has shown a wrong token.
     caller: Result<Option<Caller>, EtcdError>,
+    /// The right that the call requires.
+    right: Right,
+    /// The token of a stream of watchers.
+    token: Option<String>,
 }
 
 impl<B: Backend> Guarded<B> {
@@ -177,6 +191,23 @@ impl<B: Backend> Backend for Guarded<B> {
         needs: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<(), EtcdError> {
         self.check(needs).map(drop)
+    }
+
+    fn check_token(&self) -> Result<(), EtcdError> {
+        let has_ended = |token: &String| self.backend.token_owner(token).is_none();
+        let is_checked = self.auth().is_enabled() && !planted!("bug/watch.outlives-its-token");
+        if is_checked && self.token.as_ref().is_some_and(has_ended) {
+            return Err(EtcdError::InvalidAuthToken);
+        }
+        Ok(())
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.backend.has_caught_up()
+    }
+
+    async fn own_writes(&self) -> Result<(), BarrierError> {
+        self.backend.own_writes().await
     }
 
     /// The state machine checks the rights, because they may change before the command is applied.
@@ -236,16 +267,25 @@ impl<B: Backend> Backend for Guarded<B> {
     }
 
     /// A caller that sends changes to a client must check [`Backend::permits`] first.
-    async fn history(&self, first: Revision) -> Result<History, ReadError> {
-        self.backend.history(first).await
+    async fn history(
+        &self,
+        first: Revision,
+        interest: Option<Interest>,
+    ) -> Result<History, ReadError> {
+        self.backend.history(first, interest).await
     }
 
     async fn lease_time_left(&self, id: LeaseId) -> Result<Option<TimeLeft>, EtcdError> {
         self.backend.lease_time_left(id).await
     }
 
+    /// The client was admitted by older users and roles than the call is answered from.
     async fn read_barrier(&self) -> Result<(), BarrierError> {
-        self.backend.read_barrier().await
+        self.backend.read_barrier().await?;
+        match self.right {
+            Right::Anyone | Right::Watcher => Ok(()),
+            right => judge(&self.auth(), &self.caller, right).map_err(BarrierError::Refused),
+        }
     }
 
     async fn leader_lost(&self) {

@@ -33,7 +33,9 @@ pub(super) async fn range<B: Backend>(
 ) -> Result<Reply<RangeResponse>, Status> {
     validate::range(&request).map_err(|rejection| rejected(&rejection))?;
     let backend = admitted?;
-    if !request.serializable {
+    if request.serializable {
+        backend.own_writes().await.map_err(EtcdError::from)?;
+    } else {
         backend.read_barrier().await.map_err(EtcdError::from)?;
     }
     match backend.range(request.clone(), Total::Counted).await {

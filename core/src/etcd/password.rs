@@ -17,7 +17,8 @@ pub(super) const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 /// Hashes a password with a random salt.
 pub(super) fn hash(password: &str, salt: [u8; 16]) -> Vec<u8> {
-    let hashed = bcrypt::hash_with_salt(password, COST, salt).expect("the cost is allowed");
+    let cost = crate::runtime::limit!("limit/password.cost", COST as usize) as u32;
+    let hashed = bcrypt::hash_with_salt(password, cost, salt).expect("the cost is allowed");
     hashed.format_for_version(Version::TwoA).into_bytes()
 }
 

@@ -35,7 +35,9 @@ pub(super) async fn range_stream<B: Backend>(
 {
     validate::range(&request).map_err(|rejection| rejected(&rejection))?;
     check_order(&request)?;
-    if !request.serializable {
+    if request.serializable {
+        backend.own_writes().await.map_err(EtcdError::from)?;
+    } else {
         backend.read_barrier().await.map_err(EtcdError::from)?;
     }
     // A refusal is the response to the call, not the end of a stream that has begun.
@@ -175,7 +177,8 @@ pub(super) fn behind(response: &RangeResponse) -> Option<Bytes> {
 /// The number of keys for the next piece.
 pub(super) fn next_piece(response: &RangeResponse) -> i64 {
     let bytes = response.encoded_len().max(1);
-    let keys = response.kvs.len().saturating_mul(PIECE_BYTES) / bytes;
+    let piece = crate::runtime::limit!("limit/page.bytes", PIECE_BYTES);
+    let keys = response.kvs.len().saturating_mul(piece) / bytes;
     // At most four times as many keys as before, because the next keys may be larger.
     let keys = keys.min(response.kvs.len() * 4).max(1);
     i64::try_from(keys).unwrap_or(i64::MAX)

@@ -29,7 +29,7 @@ use crate::state::{LONGEST_ANSWER, ReadError, Rejection, Total};
 pub(super) enum Consistency {
     /// Sees everything that was acknowledged before.
     Linearizable,
-    /// Sees some state of this node.
+    /// Sees a state of this node with every write that this node has acknowledged.
     Serializable,
 }
 
@@ -63,8 +63,9 @@ pub(super) async fn serve<B: Backend>(
     request: TxnRequest,
     consistency: Consistency,
 ) -> Result<TxnResponse, Status> {
-    if consistency == Consistency::Linearizable {
-        backend.read_barrier().await.map_err(EtcdError::from)?;
+    match consistency {
+        Consistency::Linearizable => backend.read_barrier().await.map_err(EtcdError::from)?,
+        Consistency::Serializable => backend.own_writes().await.map_err(EtcdError::from)?,
     }
     backend.permits(|rights| rights.read_only(&request))?;
     for _ in 0..ATTEMPTS {

@@ -24,6 +24,9 @@ use crate::runtime;
 /// How long a client may go without reading.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// How long a node tries to catch up before it answers from what it has.
+const CATCHES_UP_WITHIN: Duration = Duration::from_secs(1);
+
 /// Most bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -33,6 +36,8 @@ pub(super) async fn snapshot<B: Backend>(
     backend: Arc<B>,
     slot: OwnedSemaphorePermit,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static, Status> {
+    // A backup should have every acknowledged write, if the cluster can tell which these are.
+    let _ = runtime::timeout(CATCHES_UP_WITHIN, backend.read_barrier()).await;
     let export = backend.export().await.map_err(read_failed)?;
     let sending = Sending {
         backend,

@@ -26,7 +26,7 @@ use super::watchers::{Delivery, Watchers};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
-use crate::runtime;
+use crate::runtime::{self, limit, planted};
 use crate::state::{Auth, Subscription};
 use crate::transport::{Fragmented, Messages};
 
@@ -52,6 +52,7 @@ pub(super) fn watch<B: Backend>(
         watchers,
         delivery: None,
         history_is_next: false,
+        oversized: None,
         asked_at: None,
         notification: None,
         metrics,
@@ -76,6 +77,8 @@ struct WatchStream<B> {
     delivery: Option<Delivery>,
     /// The feed and history take turns when both have watchers that are due.
     history_is_next: bool,
+    /// The last revision that was too large to be read for all watchers together.
+    oversized: Option<Revision>,
     /// The newest revision when the client last asked for progress.
     asked_at: Option<Revision>,
     notification: Option<runtime::Sleep>,
@@ -91,7 +94,7 @@ impl<B: Backend> WatchStream<B> {
             }
             // Requests go first: the client may cancel a watcher that has much to read.
             if let Some(request) = self.request().now_or_never() {
-                self.take(request?)?;
+                self.take(request?).await?;
             } else if !self.advance().await? {
                 if self.requests.is_none() && self.watchers.is_empty() {
                     // Nothing can be sent any more.
@@ -136,17 +139,21 @@ impl<B: Backend> WatchStream<B> {
         }
     }
 
-    fn take(&mut self, request: Option<WatchRequest>) -> Result<(), Status> {
+    async fn take(&mut self, request: Option<WatchRequest>) -> Result<(), Status> {
         let Some(request) = request else {
             self.requests = None;
             return Ok(());
         };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
+                if create.start_revision == 0 {
+                    self.backend.own_writes().await.map_err(EtcdError::from)?;
+                }
                 let subscription = self.subscription()?;
                 let (head, compacted) = (subscription.head(), subscription.compacted());
                 let backend = &self.backend;
                 self.watchers.create(&create, head, compacted, |key, end| {
+                    backend.check_token()?;
                     backend.permits(|rights| rights.read(key, end))
                 });
             }
@@ -201,25 +208,42 @@ impl<B: Backend> WatchStream<B> {
             (Some(first), _) if !turn => {
                 self.history_is_next = true;
                 // The feed may have moved on meanwhile; the watchers are then behind it.
-                let changes = subscription.since(first, PAGE_BYTES);
+                let changes = subscription.since(first, limit!("limit/page.bytes", PAGE_BYTES));
                 self.delivery = changes.map(|changes| self.watchers.deliver(changes, first));
                 Ok(true)
             }
             (_, Some(first)) => {
                 self.history_is_next = false;
-                match self.backend.history(first).await.map_err(read_failed)? {
-                    History::Changes(changes) if changes.upto >= first => {
-                        self.delivery = Some(self.watchers.deliver(changes, first));
-                    }
-                    // The readers are behind the applied state, so this state is about to be
-                    // replaced.
-                    History::Changes(_) => return Err(EtcdError::Stopped.into()),
-                    History::Compacted(revision) => self.watchers.compact(revision),
-                }
+                self.read_history(first).await?;
                 Ok(true)
             }
             _ => Ok(false),
         }
+    }
+
+    /// Reads the changes from revision `first` on for the watchers that wait for it. A revision that
+    /// is too large is read for one watcher at a time, because each may need only a part of it.
+    async fn read_history(&mut self, first: Revision) -> Result<(), Status> {
+        let alone = self.watchers.waiting_for(first);
+        let (alone, interest) = alone.filter(|_| self.oversized == Some(first)).unzip();
+        let history = self.backend.history(first, interest).await;
+        match (history.map_err(read_failed)?, alone) {
+            (History::Compacted(revision), _) => self.watchers.compact(revision),
+            (History::Changes(changes), _) if changes.upto >= first => {
+                self.delivery = Some(self.watchers.deliver(changes, first).only_to(alone));
+            }
+            // The readers are behind the applied state, so this state is about to be replaced.
+            (History::Changes(changes), _) if changes.too_large.is_none() => {
+                return Err(EtcdError::Stopped.into());
+            }
+            // The client has to list the keys again, as after a compaction.
+            (_, Some(id)) => self.watchers.end_compacted(id, Revision(first.0 + 1)),
+            (_, None) if planted!("bug/watch.large-revision-ends-all") => {
+                self.watchers.compact(Revision(first.0 + 1));
+            }
+            (_, None) => self.oversized = Some(first),
+        }
+        Ok(())
     }
 
     /// Waits until there is something to do.
@@ -257,7 +281,7 @@ impl<B: Backend> WatchStream<B> {
         let leaderless = self.leader.missed(backend.as_ref());
         tokio::select! {
             biased;
-            request = request => self.take(request?)?,
+            request = request => self.take(request?).await?,
             applied = applied => applied.map_err(|_closed| EtcdError::Stopped)?,
             () = leaderless => return Err(EtcdError::NoLeader.into()),
             () = due => {

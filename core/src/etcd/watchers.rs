@@ -15,7 +15,8 @@ use crate::ids::Revision;
 use crate::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use crate::proto::mvccpb::{Event, event::EventType};
-use crate::state::{Changes, event_weight};
+use crate::runtime::{limit, planted};
+use crate::state::{Changes, Interest, Listening, event_weight};
 
 /// The id of responses that belong to no watcher, or to all.
 const NO_WATCHER: i64 = -1;
@@ -79,7 +80,8 @@ struct Watcher {
     puts: bool,
     /// Whether the client wants to hear of deleted keys.
     deletions: bool,
-    previous: bool,
+    /// The first revision whose events have the previous version. `None` if the client wants none.
+    previous_from: Option<Revision>,
     fragment: bool,
     /// Whether the client wants to hear that nothing happened.
     notify: bool,
@@ -109,6 +111,13 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
+    /// Leaves out all other watchers, if one is named.
+    pub(super) fn only_to(mut self, watch_id: Option<i64>) -> Self {
+        self.left
+            .retain(|(_, id)| watch_id.is_none_or(|only| only == *id));
+        self
+    }
+
     /// Whether to keep the changes until the client has read a response, which may never happen.
     /// Without memory in the budget, the changes are read again for the next watcher.
     fn keep(&mut self, budget: &WatchBudget) -> bool {
@@ -155,6 +164,12 @@ impl Keys {
 }
 
 impl Watcher {
+    /// Whether this watcher gets the previous version with an event.
+    fn wants_previous(&self, event: &Event) -> bool {
+        let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        self.previous_from.is_some_and(|first| first.0 <= revision)
+    }
+
     /// The event as this watcher gets it; `None` if it does not.
     fn wants(&self, event: &Event) -> Option<Event> {
         let key = &event.kv.as_ref()?.key;
@@ -163,7 +178,7 @@ impl Watcher {
             EventType::Delete => self.deletions,
         };
         (is_wanted && self.keys.contain(key)).then(|| Event {
-            prev_kv: event.prev_kv.clone().filter(|_| self.previous),
+            prev_kv: event.prev_kv.clone().filter(|_| self.wants_previous(event)),
             ..event.clone()
         })
     }
@@ -268,12 +283,15 @@ impl Watchers {
             start => start,
         };
         let wants = |filter: FilterType| !request.filters.contains(&filter.into());
+        // The versions that the compacted revision has replaced are compacted away.
+        let is_kept = planted!("bug/watch.previous-value-outlives-compaction");
+        let previous_from = Revision(if is_kept { 0 } else { compacted.0 + 1 });
         let watcher = Watcher {
             keys,
             _room: room,
             puts: wants(FilterType::Noput),
             deletions: wants(FilterType::Nodelete),
-            previous: request.prev_kv,
+            previous_from: request.prev_kv.then_some(previous_from),
             fragment: request.fragment,
             notify: request.progress_notify,
             is_active: false,
@@ -354,6 +372,23 @@ impl Watchers {
         (recent, due().filter(|next| *next < covered).min())
     }
 
+    /// The id and the interest of one watcher whose next revision is `next`.
+    pub(super) fn waiting_for(&self, next: Revision) -> Option<(i64, Interest)> {
+        let (id, watcher) = self
+            .watchers
+            .iter()
+            .find(|(_, watcher)| watcher.next == next)?;
+        let interest = Interest {
+            key: watcher.keys.first.clone(),
+            range_end: watcher.keys.end.clone(),
+            listening: match watcher.previous_from {
+                Some(_) => Listening::EventsWithPrevious,
+                None => Listening::Events,
+            },
+        };
+        Some((*id, interest))
+    }
+
     /// Prepares a span of changes that begins at `first` for the watchers that wait for something
     /// in it.
     pub(super) fn deliver(&self, changes: Changes, first: Revision) -> Delivery {
@@ -393,7 +428,10 @@ impl Watchers {
                 let Some(wanted) = watcher.wants(event) else {
                     continue;
                 };
-                if watcher.previous && wanted.prev_kv.is_none() && had_previous(&wanted) {
+                if watcher.wants_previous(event)
+                    && wanted.prev_kv.is_none()
+                    && had_previous(&wanted)
+                {
                     // Compaction has removed the previous value. Clients rely on that value, so the
                     // watcher has to begin anew.
                     self.end_compacted(id, delivery.upto);
@@ -423,7 +461,10 @@ impl Watchers {
         let (mut piece, mut bytes) = (Vec::new(), 0);
         for event in events {
             let weight = event_weight(&event);
-            if fragment && !piece.is_empty() && bytes + weight > FRAGMENT_BYTES {
+            if fragment
+                && !piece.is_empty()
+                && bytes + weight > limit!("limit/page.bytes", FRAGMENT_BYTES)
+            {
                 self.ready
                     .push_back(response(std::mem::take(&mut piece), true));
                 bytes = 0;
@@ -444,7 +485,8 @@ impl Watchers {
         }
     }
 
-    fn end_compacted(&mut self, watch_id: i64, revision: Revision) {
+    /// Ends a watcher, and tells its client to go on from `revision`.
+    pub(super) fn end_compacted(&mut self, watch_id: i64, revision: Revision) {
         self.watchers.remove(&watch_id);
         self.compacted.insert(watch_id);
         if self.compacted.len() > MOST_COMPACTED {

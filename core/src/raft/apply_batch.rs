@@ -99,7 +99,8 @@ impl Batch {
                 .entries
                 .back()
                 .is_some_and(|entry| observe::is_compared(entry.id.index));
-        let enough = state.held_weight() + self.bytes() >= HELD_BYTES;
+        let enough = state.held_weight() + self.bytes()
+            >= runtime::limit!("limit/batch.held-bytes", HELD_BYTES);
         let mut batch = state.begin()?;
         let mut responses = Vec::with_capacity(self.entries.len());
         let (mut response_bytes, mut bytes, mut last) = (0, 0, store::LogId::default());

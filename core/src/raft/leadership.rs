@@ -5,7 +5,7 @@
 //! that responded recently and is *level*: it has the leader's whole log. The leader appends
 //! nothing while it waits for a voter to become level.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -18,8 +18,10 @@ use super::runtime::RaftInstant;
 use super::types::{Metrics, NodeRaft};
 use crate::event::Event;
 use crate::ids::NodeId;
-use crate::runtime;
-use crate::runtime::fault_point;
+use crate::runtime::{self, Instant, fault_point, planted};
+
+/// Number of election timeouts without a message after which a leader counts as lost, as in etcd.
+const LEADER_MISSES: u32 = 3;
 
 /// Why leadership was not transferred to the node that was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,6 +46,8 @@ pub struct Leadership {
     peers: Arc<Peers>,
     timing: Timing,
     pause: Pause,
+    /// When this node was last seen to lead a quorum. A leader hears no leader.
+    led: Mutex<Instant>,
 }
 
 impl Leadership {
@@ -58,6 +62,7 @@ impl Leadership {
             peers,
             timing,
             pause,
+            led: Mutex::default(),
         }
     }
 
@@ -80,22 +85,39 @@ impl Leadership {
         self.leader() == Some(self.me())
     }
 
-    /// The time since this node last heard from a leader. On a leader, the time since a quorum last
-    /// responded.
+    /// Whether this node has lately heard a leader, or has led a quorum. Raft keeps the leader of
+    /// its last term, however long that one has been silent.
+    ///
+    /// The time as a leader counts only as far as calls have seen it, so a task has to call this
+    /// several times per election timeout.
     #[must_use]
-    pub fn silence(&self) -> Duration {
-        if !self.is_here() {
-            return runtime::now() - self.peers.heard_leader();
+    pub fn is_in_touch(&self) -> bool {
+        let (now, acknowledged) = (runtime::now(), self.acknowledged_by_quorum());
+        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        *led = acknowledged.map_or(*led, |acknowledged| acknowledged.max(*led));
+        if planted!("bug/leader.forgets-that-it-led") && !self.is_here() {
+            *led = Instant::default();
         }
-        let acked = self.instance.with(|instance| {
+        now - self.peers.heard_leader().max(*led) < self.timing.election().1 * LEADER_MISSES
+    }
+
+    /// When a quorum last acknowledged this node as its leader. `None` unless it leads.
+    fn acknowledged_by_quorum(&self) -> Option<Instant> {
+        if !self.is_here() {
+            return None;
+        }
+        let silence = self.instance.with(|instance| {
             let metrics = instance.raft.metrics();
             let metrics = metrics.borrow();
-            let voters = metrics.membership_config.membership().voter_ids().count();
             // A single voter is its own quorum, and acknowledges nothing to itself.
-            let acked = metrics.last_quorum_acked.filter(|_| voters > 1);
-            acked.map_or(Duration::ZERO, |acked| since(&acked))
+            if metrics.membership_config.membership().voter_ids().count() <= 1 {
+                return Some(Duration::ZERO);
+            }
+            metrics.last_quorum_acked.map(|acked| since(&acked))
         });
-        acked.unwrap_or(Duration::MAX)
+        let silence = silence.flatten()?;
+        let since_start = runtime::now().since_start().saturating_sub(silence);
+        Some(Instant::from_start(since_start))
     }
 
     /// Voters that may take over at once: heard within two heartbeats, and level with the log.

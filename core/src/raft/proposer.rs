@@ -507,7 +507,7 @@ fn cut_batch(waiting: &mut Vec<Waiting>) -> Vec<Waiting> {
     };
     let count = waiting
         .iter()
-        .take(BATCH_COMMANDS)
+        .take(runtime::limit!("limit/batch.entries", BATCH_COMMANDS))
         .map(fits)
         .take_while(|fits| *fits)
         .count();

@@ -295,6 +295,18 @@ impl Replica {
         self.instance.with(|instance| instance.progress.clone())
     }
 
+    /// Whether the state has everything from before this node was given its log. Until then it is
+    /// empty or half filled: old keys are missing, and authentication may be off.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        let applied = self
+            .instance
+            .with(|instance| *instance.progress.applied.borrow());
+        let applied = applied.unwrap_or_else(|| self.reached.load(Ordering::SeqCst));
+        applied >= self.rollback_check.elects_from().0
+            || runtime::planted!("bug/standby.serves-before-it-has-caught-up")
+    }
+
     /// How often the tables about the cluster itself have changed since Raft was started, while it
     /// runs.
     #[must_use]

@@ -384,6 +384,12 @@ impl RollbackCheck {
     pub fn set_elects_from(&self, index: LogIndex) {
         self.elects_from.store(index.0, Ordering::SeqCst);
     }
+
+    /// The index that [`Self::set_elects_from`] was given.
+    #[must_use]
+    pub fn elects_from(&self) -> LogIndex {
+        LogIndex(self.elects_from.load(Ordering::SeqCst))
+    }
 }
 
 /// Whether the leader that gave this response counts on the node that has asked. None if it was not

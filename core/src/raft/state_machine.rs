@@ -322,7 +322,8 @@ impl RaftStateMachine<Types> for StateMachine {
             bytes += entry.payload.weight();
             let compared = runtime::is_observed() && observe::is_compared(entry.log_id.index);
             batch.push((entry, responder));
-            if batch.len() >= BATCH_ENTRIES || bytes >= BATCH_BYTES || compared {
+            let most = runtime::limit!("limit/batch.entries", BATCH_ENTRIES);
+            if batch.len() >= most || bytes >= BATCH_BYTES || compared {
                 self.apply_batch(std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }

@@ -169,14 +169,18 @@ impl Backend for Local {
         Some(self.state.lock().unwrap().feed())
     }
 
-    async fn history(&self, first: Revision) -> Result<History, ReadError> {
+    async fn history(
+        &self,
+        first: Revision,
+        interest: Option<state::Interest>,
+    ) -> Result<History, ReadError> {
         self.pages.fetch_add(1, Ordering::SeqCst);
         let reader = self.reader.lock().unwrap();
-        match reader.changes(first) {
+        match reader.changes_for(first, interest.as_ref()) {
             Err(ReadError::Rejected(Rejection::Compacted)) => {
                 Ok(History::Compacted(reader.revisions()?.compacted))
             }
-            changes => changes.map(History::from),
+            changes => changes.map(History::Changes),
         }
     }
 

@@ -200,9 +200,9 @@ impl<P: ProvenUser> Handler<P> for ClientGateway {
         let Some(endpoint) = Endpoint::of(&request) else {
             return not_found(&request);
         };
-        // A new standby cannot answer calls until its databases are open. Its pages say so.
-        let is_page = endpoint == Endpoint::Page;
-        let is_served = self.record.holds_log() && (is_page || self.replica.committed().is_some());
+        // A new standby cannot answer calls until it has caught up. Its pages say so.
+        let is_ready = || self.replica.committed().is_some() && self.replica.has_caught_up();
+        let is_served = self.record.holds_log() && (endpoint == Endpoint::Page || is_ready());
         // Each node has metrics of its own.
         if is_served || endpoint == Endpoint::Metrics {
             return Arc::clone(&self.api).handle(connection, request).await;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
@@ -24,10 +25,10 @@ use crate::raft::leadership::TransferError;
 use crate::raft::proposer;
 use crate::raft::read_index::ReadError as BarrierFailure;
 use crate::raft::replica::Replica;
-use crate::runtime::{self, watch};
+use crate::runtime::{self, planted, watch};
 use crate::state::{
-    Auth, Feed, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, State, StateError,
-    TimeLeft, Total, alarms,
+    Auth, Feed, Interest, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, State,
+    StateError, TimeLeft, Total, alarms,
 };
 
 /// The most clients that run long reads at the same time. The others wait for their turn.
@@ -53,6 +54,8 @@ pub(crate) struct EtcdBackend {
     metrics: NodeMetrics,
     /// The largest size of the database; 0 for no limit.
     quota: u64,
+    /// The highest revision of a write that this node has acknowledged.
+    acknowledged: AtomicI64,
 }
 
 impl EtcdBackend {
@@ -76,6 +79,38 @@ impl EtcdBackend {
             has_leader,
             metrics,
             quota,
+            acknowledged: AtomicI64::new(0),
+        }
+    }
+
+    /// The revision that this node has applied.
+    fn applied(&self) -> Revision {
+        if let Some(revision) = self.replica.revision() {
+            return revision;
+        }
+        let readers = self.replica.committed();
+        let revisions = readers.and_then(|readers| readers.with(Reader::revisions).ok());
+        revisions.map_or(Revision(1), |revisions| revisions.current)
+    }
+
+    fn acknowledged(&self) -> Revision {
+        Revision(self.acknowledged.load(Ordering::SeqCst))
+    }
+
+    /// Notes the revision of a response that a client is about to get.
+    fn acknowledge(&self, response: &Response) {
+        let header = match response {
+            Response::Put(response) => response.header,
+            Response::DeleteRange(response) => response.header,
+            Response::Txn(response) => response.header,
+            Response::Compact(response) => response.header,
+            Response::LeaseGrant(response) => response.header,
+            Response::LeaseRevoke(response) => response.header,
+            _ => None,
+        };
+        if let Some(header) = header.filter(|_| !planted!("bug/read.misses-own-write")) {
+            self.acknowledged
+                .fetch_max(header.revision, Ordering::SeqCst);
         }
     }
 
@@ -149,6 +184,24 @@ impl Backend for EtcdBackend {
         self.replica.auth()
     }
 
+    fn has_caught_up(&self) -> bool {
+        self.replica.has_caught_up()
+    }
+
+    async fn own_writes(&self) -> Result<(), BarrierError> {
+        let acknowledged = self.acknowledged();
+        if self.applied() >= acknowledged {
+            return Ok(());
+        }
+        let mut feed = self.replica.feed().ok_or(BarrierError::Stopped)?;
+        let applied = feed.wakeups().wait_for(|head| *head >= acknowledged);
+        let applied = runtime::timeout(self.replica.timing().request_timeout(), applied).await;
+        let applied = applied.map_err(|_elapsed| BarrierError::Behind)?;
+        applied.map_err(|_closed| BarrierError::Stopped)?;
+        self.replica.wait_until_readable().await;
+        Ok(())
+    }
+
     fn issue_token(&self, owner: &Caller) -> Option<String> {
         if let Some(jwt) = &self.jwt {
             return jwt.issue(owner, runtime::wall());
@@ -174,6 +227,7 @@ impl Backend for EtcdBackend {
         self.replica
             .propose(&command)
             .await
+            .inspect(|response| self.acknowledge(response))
             .map_err(|error| match error {
                 proposer::ProposeError::Overloaded => ProposeError::Overloaded,
                 proposer::ProposeError::NoLeader | proposer::ProposeError::NotLeader(_) => {
@@ -218,17 +272,23 @@ impl Backend for EtcdBackend {
         self.replica.feed()
     }
 
-    async fn history(&self, first: Revision) -> Result<History, ReadError> {
+    async fn history(
+        &self,
+        first: Revision,
+        interest: Option<Interest>,
+    ) -> Result<History, ReadError> {
         self.replica.wait_until_readable().await;
         let readers = self.noted(self.replica.serving_readers().await)?;
         let readers = readers.ok_or_else(closed)?;
         let read = move || {
-            readers.with(|reader| match reader.changes(first) {
-                Err(ReadError::Rejected(Rejection::Compacted)) => {
-                    Ok(History::Compacted(reader.revisions()?.compacted))
-                }
-                changes => changes.map(History::from),
-            })
+            readers.with(
+                |reader| match reader.changes_for(first, interest.as_ref()) {
+                    Err(ReadError::Rejected(Rejection::Compacted)) => {
+                        Ok(History::Compacted(reader.revisions()?.compacted))
+                    }
+                    changes => changes.map(History::Changes),
+                },
+            )
         };
         let history = self.scan(read).await;
         self.noted(history)
@@ -236,8 +296,10 @@ impl Backend for EtcdBackend {
 
     async fn leader_lost(&self) {
         let mut has_leader = self.has_leader.subscribe();
+        // The flag may be a moment old.
+        let is_lost = |has_leader: &bool| !has_leader && !self.replica.leadership().is_in_touch();
         // The node ends the stream itself when it stops.
-        if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
+        if has_leader.wait_for(is_lost).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -279,16 +341,14 @@ impl Backend for EtcdBackend {
     }
 
     fn revision(&self) -> Revision {
-        if let Some(revision) = self.replica.revision() {
-            return revision;
-        }
-        let readers = self.replica.committed();
-        let revisions = readers.and_then(|readers| readers.with(Reader::revisions).ok());
-        revisions.map_or(Revision(1), |revisions| revisions.current)
+        self.applied().max(self.acknowledged())
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.replica.leader()
+        let is_in_touch = self.replica.leadership().is_in_touch();
+        self.replica
+            .leader()
+            .filter(|_| is_in_touch || planted!("bug/status.names-a-lost-leader"))
     }
 
     async fn members(&self) -> Result<Vec<Member>, EtcdError> {
@@ -391,6 +451,7 @@ impl Backend for EtcdBackend {
     }
 
     async fn hash(&self, revision: Revision) -> Result<KeyspaceHash, ReadError> {
+        self.own_writes().await.map_err(|_| closed())?;
         let snapshots = self.noted(self.replica.snapshots().await)?;
         let snapshots = snapshots.ok_or_else(closed)?;
         let hash = self.scan(move || snapshots.hash_kv(revision)).await;

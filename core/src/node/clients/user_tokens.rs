@@ -29,6 +29,12 @@ use crate::tls::{PrivateKey, PublicKey};
 /// How long an unused token stays valid, as in etcd.
 const LIFE: Duration = Duration::from_secs(300);
 
+/// [`LIFE`], unless a simulator has shortened it.
+fn life() -> Duration {
+    let seconds = runtime::limit!("limit/token.seconds", LIFE.as_secs() as usize);
+    Duration::from_secs(seconds as u64)
+}
+
 /// The most tokens that a node remembers. A further token evicts the least recently used one.
 const REMEMBERED: usize = 10_000;
 
@@ -128,7 +134,7 @@ impl UserTokens {
             if known.until <= now || !may_sign(view, &known.signer) {
                 return None;
             }
-            known.until = now + LIFE;
+            known.until = now + life();
             return Some(known.owner.clone());
         }
         drop(seen);
@@ -162,7 +168,7 @@ impl UserTokens {
                 seen.remove(&oldest);
             }
         }
-        let until = runtime::now() + LIFE;
+        let until = runtime::now() + life();
         let known = Seen {
             owner,
             signer,

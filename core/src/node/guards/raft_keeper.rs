@@ -11,9 +11,6 @@ use crate::raft::replica::Replica;
 use crate::raft::stores::StartError;
 use crate::runtime::{self, Instant, watch};
 
-/// Number of election timeouts without a message after which a leader counts as lost, as in etcd.
-const LEADER_MISSES: u32 = 3;
-
 /// A leader whose disk finishes no write for this long transfers leadership. A leader responds to a
 /// write only after its own disk has the entry, and controllers of Kubernetes lose their leases
 /// after ten seconds without a write.
@@ -76,11 +73,9 @@ impl RaftKeeper {
         }
     }
 
-    /// Tells the watch streams that want a leader whether this node is in touch with one. Raft
-    /// keeps the leader of its last term, however long that one has been silent.
+    /// Tells the watch streams that want a leader whether this node is in touch with one.
     fn note_leader(&self) {
-        let silence = self.replica.leadership().silence();
-        let has_leader = silence < self.replica.timing().election().1 * LEADER_MISSES;
+        let has_leader = self.replica.leadership().is_in_touch();
         self.has_leader.send_if_modified(|known| {
             let changed = *known != has_leader;
             *known = has_leader;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::counters::Counters;
 use super::error::{Rejection, StateError};
-use super::feed::{LARGEST_CHANGE, event_weight};
+use super::feed::{event_weight, largest_change};
 use super::keyspace::{KeyVersion, Keyspace, NewVersion};
 use super::position::Position;
 use super::range::View;
@@ -16,6 +16,7 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, ResponseHeader,
 };
 use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
+use crate::runtime::limit;
 
 /// The detail in which changes are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,7 +239,7 @@ impl<'b, 'c> Change<'b, 'c> {
                     self.keyspace.connection(),
                     &bounds,
                     last.as_deref(),
-                    DELETE_PAGE,
+                    limit!("limit/page.keys", DELETE_PAGE),
                 )?;
                 for (key, existing) in &page {
                     response
@@ -284,7 +285,8 @@ impl<'b, 'c> Change<'b, 'c> {
                     .connection()
                     .prepare_cached("SELECT key FROM lease_keys WHERE lease = ?1 ORDER BY key")?;
                 let keys = statement.query_map([lease], |row| scan::blob(row, 0))?;
-                keys.take(DELETE_PAGE).collect::<Result<_, _>>()?
+                keys.take(limit!("limit/page.keys", DELETE_PAGE))
+                    .collect::<Result<_, _>>()?
             };
             if page.is_empty() {
                 return Ok(());
@@ -364,7 +366,7 @@ impl<'b, 'c> Change<'b, 'c> {
 
     /// Whether the events take more memory than watchers may have. They are dropped then.
     pub(super) fn has_too_many_events(&self) -> bool {
-        self.event_bytes > LARGEST_CHANGE
+        self.event_bytes > largest_change()
     }
 
     fn tell(&mut self, kind: EventType, kv: KeyValue, prev_kv: Option<KeyValue>) {

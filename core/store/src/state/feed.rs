@@ -16,7 +16,7 @@ use super::change::Listening;
 use super::reader::Lease;
 use crate::ids::{LeaseId, Revision};
 use crate::proto::mvccpb::Event;
-use crate::runtime::watch;
+use crate::runtime::{limit, watch};
 
 /// The keys and values that the feed keeps, in bytes.
 const MOST_BYTES: usize = 8 << 20;
@@ -24,9 +24,11 @@ const MOST_BYTES: usize = 8 << 20;
 /// The changes of leases that the feed keeps.
 const MOST_LEASE_CHANGES: usize = 4096;
 
-/// Watchers are not sent a revision whose events are larger than this, in bytes. Such watchers have
-/// to list the keys again.
-pub(super) const LARGEST_CHANGE: usize = 64 << 20;
+/// The most bytes of events that are read of one revision. A watcher whose own events of a revision
+/// are larger has to list the keys again.
+pub(super) fn largest_change() -> usize {
+    limit!("limit/revision.bytes", 64 << 20)
+}
 
 /// A lease was granted or revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +48,7 @@ pub struct Changes {
     pub revisions: Vec<Arc<RevisionEvents>>,
     /// The last revision of the span.
     pub upto: Revision,
-    /// The revision after the span, if its events are too large to be sent.
+    /// The revision behind the span, if its events are too large to be read together.
     pub too_large: Option<Revision>,
 }
 
@@ -89,7 +91,7 @@ struct Recent {
     /// Every change from this revision on is in `revisions`.
     complete_from: Revision,
     head: Revision,
-    /// The last compaction that was seen here.
+    /// The compacted revision of the state.
     compacted: Revision,
     leases: VecDeque<LeaseChange>,
     /// The number of the first element of `leases`, counted since the feed began.
@@ -104,13 +106,13 @@ impl Buffer {
 
 impl FeedWriter {
     /// A feed that begins after `revision`.
-    pub(super) fn new(revision: Revision) -> Self {
+    pub(super) fn new(revision: Revision, compacted: Revision) -> Self {
         let recent = Recent {
             revisions: VecDeque::new(),
             bytes: 0,
             complete_from: next(revision),
             head: revision,
-            compacted: Revision(0),
+            compacted,
             leases: VecDeque::new(),
             first_lease_change: 0,
         };
@@ -159,7 +161,7 @@ impl FeedWriter {
         recent.compacted = published.compacted;
         for change in published.leases {
             recent.leases.push_back(change);
-            if recent.leases.len() > MOST_LEASE_CHANGES {
+            if recent.leases.len() > limit!("limit/feed.lease-changes", MOST_LEASE_CHANGES) {
                 recent.leases.pop_front();
                 recent.first_lease_change += 1;
             }
@@ -170,10 +172,11 @@ impl FeedWriter {
     }
 
     /// Restarts the feed after `revision`, after a snapshot has replaced the state.
-    pub(super) fn restart(&self, revision: Revision) {
+    pub(super) fn restart(&self, revision: Revision, compacted: Revision) {
         let mut recent = self.buffer.recent();
         recent.forget(revision);
         recent.head = revision;
+        recent.compacted = compacted;
         // A reader that asks for an older change of a lease has to read all leases again.
         recent.first_lease_change += recent.leases.len() as u64 + 1;
         recent.leases.clear();
@@ -186,7 +189,7 @@ impl Recent {
     fn push(&mut self, change: RevisionEvents) {
         self.bytes += weight(&change);
         self.revisions.push_back(Arc::new(change));
-        while self.bytes > MOST_BYTES
+        while self.bytes > limit!("limit/feed.bytes", MOST_BYTES)
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.bytes -= weight(&oldest);
@@ -358,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_sees_changes_in_pages_and_none_twice() {
-        let writer = FeedWriter::new(Revision(4));
+        let writer = FeedWriter::new(Revision(4), Revision(0));
         let subscription = writer.feed().subscribe();
         assert_eq!(writer.listening(), Listening::EventsWithPrevious);
         publish(
@@ -378,7 +381,7 @@ mod tests {
 
     #[test]
     fn what_was_not_collected_is_a_hole() {
-        let writer = FeedWriter::new(Revision(4));
+        let writer = FeedWriter::new(Revision(4), Revision(0));
         let subscription = writer.feed().subscribe();
         publish(&writer, vec![change(5, 10)], true, 5);
         publish(&writer, vec![], false, 6);
@@ -393,7 +396,7 @@ mod tests {
 
     #[test]
     fn old_changes_make_room_for_new_ones() {
-        let writer = FeedWriter::new(Revision(1));
+        let writer = FeedWriter::new(Revision(1), Revision(0));
         let subscription = writer.feed().subscribe();
         for revision in 2..=20 {
             publish(
@@ -412,7 +415,7 @@ mod tests {
 
     #[test]
     fn changes_of_leases_are_numbered() {
-        let writer = FeedWriter::new(Revision(1));
+        let writer = FeedWriter::new(Revision(1), Revision(0));
         let feed = writer.feed();
         let revoke = |id| Published {
             leases: vec![LeaseChange::Revoked(LeaseId(id))],
@@ -423,7 +426,7 @@ mod tests {
         writer.publish(revoke(2), Revision(1));
         let expected = vec![LeaseChange::Revoked(LeaseId(2))];
         assert_eq!(feed.lease_changes(next), Some(expected));
-        writer.restart(Revision(9));
+        writer.restart(Revision(9), Revision(0));
         assert_eq!(feed.lease_changes(next), None);
         assert_eq!(feed.lease_changes(feed.next_lease_change()), Some(vec![]));
         for id in 0..=MOST_LEASE_CHANGES as i64 {

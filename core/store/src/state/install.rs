@@ -136,7 +136,10 @@ impl State {
         self.membership = membership;
         self.raised = Raised::read(&self.connection)?;
         self.durable = durable_point(&self.connection, &mut self.counters)?;
-        self.feed.restart(self.revision());
+        self.feed.restart(
+            self.revision(),
+            crate::ids::Revision(self.counters.compacted),
+        );
         Ok(self.applied())
     }
 

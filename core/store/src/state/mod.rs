@@ -95,7 +95,7 @@ pub use feed::{Changes, Feed, LeaseChange, Subscription, event_weight};
 pub use install::{LONGEST_VALUE, Staged};
 pub use lease_clock::{LeaseClock, Renewal, TimeLeft};
 pub use range::Total;
-pub use reader::{Lease, Reader, Revisions, Roster};
+pub use reader::{Interest, Lease, Reader, Revisions, Roster};
 pub use response::{Response, SystemResponse};
 pub use schema::LAYOUT;
 pub use snapshot::{STREAM_FORMAT, SnapshotEncoder, SnapshotReader, Snapshots};
@@ -156,7 +156,7 @@ impl State {
             shared_auth,
             durable: None,
             listening: Listening::Nothing,
-            feed: feed::FeedWriter::new(Revision(counters.revision)),
+            feed: feed::FeedWriter::new(Revision(counters.revision), Revision(counters.compacted)),
             held: None,
             lost: false,
             databases: databases.clone(),

@@ -10,7 +10,7 @@ use super::batch::RevisionEvents;
 use super::change::Listening;
 use super::counters::{self, Applied, Counters};
 use super::error::{ReadError, Rejection, StateError};
-use super::feed::{Changes, LARGEST_CHANGE, event_weight};
+use super::feed::{Changes, event_weight, largest_change};
 use super::position::Position;
 use super::range::{self, Total, View};
 use super::scan::{self, Slices};
@@ -21,19 +21,32 @@ use crate::ids::{LeaseId, LogIndex, Revision};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
 use crate::proto::store::{Cluster, Member, Tombstone};
-use crate::runtime::WallTime;
+use crate::runtime::{WallTime, limit};
 use crate::storage::sqlite::{DatabaseConnection, Databases};
 
 /// Keys or values that a read handles in one transaction. That takes some milliseconds, and the
 /// write-ahead log can wait that long.
 const SLICE: usize = 4096;
 
-/// The bounds of a page of [`Reader::changes`].
-const CHANGES_PAGE: PageBounds = PageBounds {
-    events: 4096,
-    bytes: 1 << 20,
-    change: LARGEST_CHANGE,
-};
+/// The events that one watcher wants.
+#[derive(Clone, Debug)]
+pub struct Interest {
+    /// The first key.
+    pub key: Bytes,
+    /// The end of the keys, as in a request.
+    pub range_end: Bytes,
+    /// Whether events have the previous version of their key.
+    pub listening: Listening,
+}
+
+impl Interest {
+    fn contains(&self, key: &[u8]) -> bool {
+        match &self.range_end[..] {
+            b"" => key == self.key,
+            end => key >= &self.key[..] && (end == b"\0" || key < end),
+        }
+    }
+}
 
 /// How much history is read at a time. A page ends with a whole revision.
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +152,7 @@ impl Reader {
     pub fn open(databases: &Databases) -> Result<Self, StateError> {
         Ok(Self {
             connection: databases.reader(&LAYOUT)?,
-            slice: SLICE,
+            slice: limit!("limit/page.keys", SLICE),
             sized: Cell::default(),
         })
     }
@@ -264,7 +277,7 @@ impl Reader {
             bytes: usize::MAX,
             change: usize::MAX,
         };
-        let page = self.events_within(first, bounds, listening)?;
+        let page = self.events_within(first, bounds, listening, None)?;
         Ok(page.found)
     }
 
@@ -274,8 +287,26 @@ impl Reader {
     /// # Errors
     /// [`Rejection::Compacted`] when `first` is compacted.
     pub fn changes(&self, first: Revision) -> Result<Changes, ReadError> {
-        let listening = Listening::EventsWithPrevious;
-        let page = self.events_within(first, CHANGES_PAGE, listening)?;
+        self.changes_for(first, None)
+    }
+
+    /// Like [`Reader::changes`]. With an `interest`, only its events are read and count as the size
+    /// of a revision, and the page ends after the first revision.
+    ///
+    /// # Errors
+    /// [`Rejection::Compacted`] when `first` is compacted.
+    pub fn changes_for(
+        &self,
+        first: Revision,
+        interest: Option<&Interest>,
+    ) -> Result<Changes, ReadError> {
+        let bounds = PageBounds {
+            events: 4096,
+            bytes: limit!("limit/page.bytes", 1 << 20),
+            change: largest_change(),
+        };
+        let listening = interest.map_or(Listening::EventsWithPrevious, |only| only.listening);
+        let page = self.events_within(first, bounds, listening, interest)?;
         Ok(Changes {
             revisions: page.found.into_iter().map(Arc::new).collect(),
             upto: page.upto,
@@ -289,6 +320,7 @@ impl Reader {
         first: Revision,
         bounds: PageBounds,
         listening: Listening,
+        interest: Option<&Interest>,
     ) -> Result<Page, ReadError> {
         self.at_one_state(|connection| {
             let counters = Counters::read(connection)?;
@@ -309,9 +341,15 @@ impl Reader {
             while let Some(row) = rows.next()? {
                 let revision = Position(row.get(0)?).revision();
                 let is_next = page.found.last().is_none_or(|(last, _)| *last != revision);
-                if is_next && (count >= bounds.events || bytes >= bounds.bytes) {
+                let is_full = count >= bounds.events || bytes >= bounds.bytes;
+                if is_next && (is_full || interest.is_some() && revision > first) {
                     page.upto = Revision(revision.0 - 1);
                     break;
+                }
+                if let Some(interest) = interest
+                    && !interest.contains(&scan::blob(row, 5)?)
+                {
+                    continue;
                 }
                 let event = event(connection, row, listening)?;
                 let weight = event_weight(&event);

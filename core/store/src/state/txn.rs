@@ -20,6 +20,7 @@ use crate::proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest, TxnResponse,
 };
+use crate::runtime::limit;
 
 /// The chosen branch of a transaction, and of each transaction nested in it, in order.
 struct Path {
@@ -181,7 +182,7 @@ impl Change<'_, '_> {
                 self.keyspace.connection(),
                 &bounds,
                 last.as_deref(),
-                COMPARE_PAGE,
+                limit!("limit/page.keys", COMPARE_PAGE),
             )?;
             for (key, existing) in &page {
                 if !self.matches(compare, key, existing)? {
