@@ -8,6 +8,7 @@
 //! | [`named`](mod@named) | checkers by name |
 //! | [`assumptions`] | assumptions of the other checkers |
 //! | [`cycles`] | isolation of transactions: lists and registers |
+//! | [`replay`] | the whole etcd API: every field of every response, event and error |
 //! | [`set`], [`queue`], [`counter`] | nothing that was added is lost |
 //! | [`bank`], [`long_fork`] | snapshots: constant totals, and one order of writes for all readers |
 //! | [`monotonic`], [`session`] | monotonic reads, and the four session guarantees |
@@ -35,6 +36,7 @@ pub mod long_fork;
 pub mod monotonic;
 pub mod named;
 pub mod queue;
+pub mod replay;
 pub mod report;
 pub mod session;
 pub mod set;

@@ -12,6 +12,7 @@ use super::lock::{FencedLock, Holders};
 use super::long_fork::LongFork;
 use super::monotonic::{MonotonicReads, Scope};
 use super::queue::TotalQueue;
+use super::replay::EtcdApi;
 use super::session::SessionGuarantees;
 use super::set::{SetFull, Staleness};
 use super::stats::Stats;
@@ -41,6 +42,7 @@ const CHECKERS: &[Entry] = &[
         })
     }),
     ("counter", || Box::new(Counter)),
+    ("etcd-api", || Box::new(EtcdApi)),
     ("lease", || Box::new(LEASES)),
     ("list-append", || Box::new(ListAppend { level: STRICTEST })),
     ("lock", || {

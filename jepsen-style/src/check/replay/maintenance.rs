@@ -1,0 +1,117 @@
+//! The judge of status, hashes, backups, members and transfers of leadership.
+
+use super::Judge;
+use super::recording::Call;
+use super::request::{Plain, Request};
+use super::response::{Header, Refusal, Response};
+use super::words::{require, same};
+
+/// After so many election timeouts a deposed leader has noticed that it has no quorum.
+const NOTICED_WITHIN: u64 = 4;
+
+const NO_MEMBER: Refusal = Refusal("NotFound", "member not found");
+
+pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
+    let refusals: &[Refusal] = match call.request {
+        Request::Plain(Plain::AddBadMember) => &[Refusal::invalid("given member URLs are invalid")],
+        Request::Plain(Plain::RemoveNoMember | Plain::UpdateNoMember | Plain::PromoteNoMember) => {
+            &[NO_MEMBER]
+        }
+        Request::Plain(Plain::BadDowngrade) => {
+            &[Refusal::invalid("wrong downgrade target version format")]
+        }
+        _ => &[],
+    };
+    let result = call
+        .result
+        .as_ref()
+        .map(|(header, response)| (*header, response));
+    match (&call.request, result) {
+        (_, Err(error)) if refusals.iter().any(|refusal| error.is(*refusal)) => Ok(()),
+        _ if !refusals.is_empty() => Err(format!("expected the error \"{}\"", refusals[0].1)),
+        (Request::Status, Ok((header, Response::Status(leader, errors)))) => {
+            status(judge, call, header, *leader, errors)
+        }
+        (Request::HashKeys(asked), Ok((header, Response::Hash(hash, revision, compacted)))) => {
+            same(
+                "the hashed revision",
+                &if *asked == 0 { header.revision } else { *asked },
+                revision,
+            )?;
+            let most = judge.bounds.maybe_compacted.before(call.ended);
+            require!(
+                *compacted <= most,
+                "it names {compacted} as compacted, and at most {most} was"
+            );
+            let differs = |other: &&Call| matches!(other.result, Ok((_, Response::Hash(theirs, at, from))) if (at, from) == (*revision, *compacted) && theirs != *hash);
+            match judge.calls.iter().find(differs) {
+                Some(other) => Err(format!(
+                    "its hash of revision {revision} differs from that of the {other}"
+                )),
+                None => Ok(()),
+            }
+        }
+        (Request::HashKeys(asked), Err(error)) => {
+            judge.in_some_state(call, &error.text, |present| {
+                let compacted = judge.bounds.maybe_compacted.before(call.ended);
+                error.is(Refusal::COMPACTED) && *asked <= compacted
+                    || error.is(Refusal::FUTURE) && *asked > present
+            })
+        }
+        (Request::MoveLeader(_), Err(error)) => {
+            let texts = ["not leader", "bad leader transferee"];
+            let is_known = texts
+                .into_iter()
+                .any(|text| error.is(Refusal::precondition(text)));
+            require!(is_known, "{}", super::unexpected(call));
+            Ok(())
+        }
+        (Request::Plain(Plain::Snapshot), Ok((_, Response::Flag(false)))) => {
+            Err("the backup does not match its checksum".to_owned())
+        }
+        (Request::Plain(Plain::Members), Ok((_, Response::Ids(ids)))) if ids.is_empty() => {
+            Err("the list of members is empty".to_owned())
+        }
+        (Request::Plain(Plain::Alarms), Ok((_, Response::Ids(ids))))
+            if judge.conditions.is_faultless =>
+        {
+            same("the members with an alarm", &Vec::new(), ids)
+        }
+        (Request::Plain(_) | Request::MoveLeader(_), Ok(_)) => Ok(()),
+        _ => Err(super::unexpected(call)),
+    }
+}
+
+fn status(
+    judge: &Judge<'_>,
+    call: &Call,
+    header: Header,
+    leader: i64,
+    errors: &[String],
+) -> Result<(), String> {
+    let has_error = errors
+        .iter()
+        .any(|error| error.ends_with(Refusal::NO_LEADER.1));
+    require!(
+        has_error == (leader == 0),
+        "it names leader {leader} and the errors {errors:?}"
+    );
+    // A follower cannot know that its leader is deposed, but the leader itself can.
+    if leader != header.member || judge.conditions.drift_per_million.is_none() {
+        return Ok(());
+    }
+    let noticed = call
+        .began
+        .saturating_sub(judge.conditions.election_timeout * NOTICED_WITHIN);
+    let deposes = |other: &&Call| {
+        matches!(other.result, Ok((theirs, Response::Status(leader, _)))
+            if leader == theirs.member && theirs.term > header.term && other.ended < noticed)
+    };
+    match judge.calls.iter().find(deposes) {
+        Some(other) => Err(format!(
+            "the node names itself as the leader of term {}, but the {other} showed the leader of a later term",
+            header.term
+        )),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,161 @@
+//! A recording: every call of a run with its result, and the conditions of the run.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::request::{Op, Request};
+use super::response::{Error, Header, KeyValue, Message, Notice, Refusal, Response};
+use super::words::{name, seconds, show};
+
+/// Nanoseconds on the clients' clock. No two moments of a recording are equal.
+pub type Time = u64;
+
+/// One second.
+pub const SECOND: Time = 1_000_000_000;
+
+/// Everything that the judge knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Recording {
+    /// The conditions.
+    pub conditions: Conditions,
+    /// The calls, in the order in which they began.
+    pub calls: Vec<Call>,
+}
+
+/// What is promised in a run, and how the run began.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Conditions {
+    /// Whether the servers are etcd, which promises less about watchers and lists of leases.
+    pub is_etcd: bool,
+    /// Whether no fault is injected, so that no call may fail as unavailable.
+    pub is_faultless: bool,
+    /// How much faster or slower a node's clock may run, in millionths. Without a bound nothing is
+    /// judged that rests on a node's clock.
+    pub drift_per_million: Option<u64>,
+    /// The longest election timeout.
+    pub election_timeout: Time,
+    /// How long a token is valid at least.
+    pub token_life: Time,
+    /// A watcher may be ended if its own events of one revision have more bytes than this.
+    pub largest_revision: Option<u64>,
+    /// The revision at the beginning.
+    pub revision: i64,
+    /// The keys at that revision.
+    pub keys: Vec<KeyValue>,
+    /// Every member knows for good what was acknowledged before this time.
+    pub prepared: Time,
+    /// When the last fault ended, if it did.
+    pub calm: Option<Time>,
+    /// The members that were listed with the address of each node.
+    pub members: Vec<(String, i64)>,
+}
+
+/// The token of a call.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Login {
+    /// Its owner.
+    pub user: String,
+    /// When the call began that asked for it. This tells tokens apart.
+    pub began: Time,
+    /// When that call ended.
+    pub ended: Time,
+}
+
+/// A call with its result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Call {
+    /// The name of the node that was called.
+    pub node: String,
+    /// The number of the connection, from 1, if it is certain. One connection means one process.
+    pub connection: Option<u32>,
+    /// The token, if the call had one.
+    pub login: Option<Login>,
+    /// The request.
+    pub request: Request,
+    /// When the client began the call.
+    pub began: Time,
+    /// When the client had the result.
+    pub ended: Time,
+    /// The result.
+    pub result: Result<(Header, Response), Error>,
+}
+
+impl Call {
+    /// The name of the request's kind, such as `put` or `add-user`.
+    pub fn kind(&self) -> String {
+        match &self.request {
+            Request::Kv(Op::Get(_)) => "get".to_owned(),
+            Request::Kv(Op::Put(_)) => "put".to_owned(),
+            Request::Kv(Op::Delete(_)) => "delete".to_owned(),
+            Request::Kv(Op::Txn(_)) => "txn".to_owned(),
+            Request::Plain(plain) => name(plain),
+            Request::Admin(admin) => name(admin),
+            other => name(other),
+        }
+    }
+
+    /// The header of a call that succeeded.
+    pub fn header(&self) -> Option<Header> {
+        self.result.as_ref().ok().map(|(header, _)| *header)
+    }
+
+    /// Whether the call failed, and may take effect all the same.
+    pub fn is_unknown(&self) -> bool {
+        let Err(error) = &self.result else {
+            return false;
+        };
+        // A node says "no leader" only of a write that it has not proposed.
+        let is_refused = matches!(self.request, Request::Kv(_)) && error.is(Refusal::NO_LEADER);
+        error.is_outage() && !error.not_sent && !is_refused
+    }
+
+    /// Whether the call has taken effect, or may.
+    pub(super) fn may_act(&self) -> bool {
+        self.result.is_ok() || self.is_unknown()
+    }
+
+    /// The request and the result, on a line each.
+    pub(super) fn lines(&self) -> [String; 2] {
+        let result = match &self.result {
+            Ok(reply) => format!("response: {}", show(reply)),
+            Err(error) => format!("error: {}: {}", error.code, error.text),
+        };
+        [format!("request: {}", show(&self.request)), result]
+    }
+
+    /// The messages of a stream of watchers.
+    pub(super) fn messages(&self) -> &[(Time, Message)] {
+        match &self.result {
+            Ok((_, Response::Watch(messages, _))) => messages,
+            _ => &[],
+        }
+    }
+
+    /// The responses of a stream of watchers.
+    pub(super) fn notices(&self) -> impl Iterator<Item = (Time, &Notice)> {
+        self.messages()
+            .iter()
+            .filter_map(|(at, message)| match message {
+                Message::Notice(notice) => Some((*at, notice)),
+                _ => None,
+            })
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} at {}", self.kind(), self.node)?;
+        if let Some(login) = &self.login {
+            write!(formatter, " as {}", login.user)?;
+        }
+        write!(
+            formatter,
+            " from {} to {}",
+            seconds(self.began),
+            seconds(self.ended)
+        )
+    }
+}

@@ -1,0 +1,179 @@
+//! A recording as a [`History`], which can be saved, shown on a page and judged again.
+//!
+//! The first operation is `conditions`. Every other one is a call, and its function is the call's
+//! kind. A process stands for no particular client: each call gets the lowest one that is free.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::recording::{Call, Login, Recording, Time};
+use super::request::{Op, Request};
+use super::response::Error;
+use super::words::{brief, json};
+use crate::history::{Details, History, Moment, Operation, Outcome, Process, Value};
+
+const CONDITIONS: &str = "conditions";
+/// The beginning of the error of a call that was not sent.
+const NOT_SENT: &str = "not sent, ";
+
+#[derive(Serialize, Deserialize)]
+struct Input {
+    request: Request,
+    #[serde(default)]
+    login: Option<Login>,
+    #[serde(default)]
+    connection: Option<u32>,
+}
+
+impl Recording {
+    /// The history with everything that the recording has.
+    pub fn history(&self) -> History {
+        let mut times: Vec<Time> = self
+            .calls
+            .iter()
+            .flat_map(|call| [call.began, call.ended])
+            .collect();
+        times.sort_unstable();
+        let moment = |nanoseconds: Time| Moment {
+            order: 2 + times.partition_point(|time| *time < nanoseconds) as u32,
+            nanoseconds,
+        };
+        let conditions = Operation {
+            process: Process::Client(0),
+            function: CONDITIONS.into(),
+            key: Value::Nil,
+            input: brief(json(&self.conditions)),
+            output: Value::Nil,
+            outcome: Outcome::Ok,
+            invoked: Moment::at(0),
+            ended: Some(Moment::at(1)),
+            details: None,
+        };
+        // For each process, when it is free again.
+        let mut free_from: Vec<Time> = Vec::new();
+        let calls = self.calls.iter().map(|call| {
+            let free = free_from.iter().position(|from| *from < call.began);
+            let process = free.unwrap_or_else(|| {
+                free_from.push(0);
+                free_from.len() - 1
+            });
+            let operation = Operation {
+                process: Process::Client(process as u32),
+                invoked: moment(call.began),
+                ended: Some(moment(call.ended)),
+                ..operation(call)
+            };
+            free_from[process] = operation.returned().map_or(Time::MAX, |_| call.ended);
+            operation
+        });
+        std::iter::once(conditions).chain(calls).collect()
+    }
+
+    /// Reads what [`Recording::history`] has made.
+    ///
+    /// # Errors
+    /// With the first operation that is no call of the etcd API.
+    pub fn of(history: &History) -> Result<Self, String> {
+        let mut operations = history.clients();
+        let first = operations
+            .next()
+            .filter(|first| first.function.as_str() == CONDITIONS);
+        let conditions = parse(
+            &first
+                .ok_or("the first operation is not `conditions`")?
+                .input,
+        )?;
+        let calls = operations.map(|one| call(one).map_err(|error| format!("{error}: {one}")));
+        Ok(Self {
+            conditions,
+            calls: calls.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+/// The operation of a call, without process and times.
+fn operation(call: &Call) -> Operation {
+    let input = Input {
+        request: call.request.clone(),
+        login: call.login.clone(),
+        connection: call.connection,
+    };
+    let is_read = match &call.request {
+        Request::Kv(op) => !op.may_write(),
+        Request::Stream(_) | Request::Watch(_) | Request::Status => true,
+        _ => false,
+    };
+    let (outcome, output, error) = match &call.result {
+        Ok(reply) => (Outcome::Ok, brief(json(reply)), Value::Nil),
+        Err(error) => {
+            let is_open = call.is_unknown() && !is_read;
+            let outcome = if is_open {
+                Outcome::Unknown
+            } else {
+                Outcome::Failed
+            };
+            let before = if error.not_sent { NOT_SENT } else { "" };
+            (
+                outcome,
+                Value::Nil,
+                format!("{before}{}: {}", error.code, error.text).into(),
+            )
+        }
+    };
+    let key = match &call.request {
+        Request::Kv(Op::Put(put)) => Some(put.key.as_str()),
+        Request::Kv(Op::Get(range)) if range.keys.end.is_empty() => Some(range.keys.key.as_str()),
+        _ => None,
+    };
+    Operation {
+        process: Process::Nemesis,
+        function: call.kind().as_str().into(),
+        key: key.into(),
+        input: brief(json(&input)),
+        output,
+        outcome,
+        invoked: Moment::default(),
+        ended: None,
+        details: Some(Box::new(Details {
+            error,
+            node: call.node.as_str().into(),
+            others: Vec::new(),
+        })),
+    }
+}
+
+fn call(operation: &Operation) -> Result<Call, String> {
+    let input: Input = parse(&operation.input)?;
+    let result = if operation.is_ok() {
+        Ok(parse(&operation.output)?)
+    } else {
+        let said = operation.error().as_text().unwrap_or_default();
+        let sent = said.strip_prefix(NOT_SENT);
+        let (code, text) = sent
+            .unwrap_or(said)
+            .split_once(": ")
+            .ok_or("the error has no code")?;
+        Err(Error {
+            code: code.to_owned(),
+            text: text.to_owned(),
+            not_sent: sent.is_some(),
+        })
+    };
+    let node = operation
+        .details
+        .as_ref()
+        .and_then(|details| details.node.as_text());
+    Ok(Call {
+        node: node.unwrap_or_default().to_owned(),
+        connection: input.connection,
+        login: input.login,
+        request: input.request,
+        began: operation.invoked.nanoseconds,
+        ended: operation.ended.ok_or("the call has no end")?.nanoseconds,
+        result,
+    })
+}
+
+fn parse<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
+    serde_json::from_value(json(value)).map_err(|error| error.to_string())
+}
