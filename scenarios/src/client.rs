@@ -29,6 +29,7 @@ use tonic::Status;
 
 use crate::calm::Calm;
 use crate::sessions::Session;
+use crate::transactions;
 use crate::workload::PREFIX;
 
 /// How long a client waits for an answer. This is longer than several elections, and shorter than
@@ -147,6 +148,7 @@ impl Client for EtcdClient {
     fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Answer> {
         Box::pin(async move {
             let answer = match ask.function.as_str() {
+                _ if let Some(answer) = transactions::invoke(&mut self.kv, ask).await => answer,
                 "put" => self.put(ask).await,
                 "get" => self.get(ask).await,
                 "delete" => self.delete(ask).await,

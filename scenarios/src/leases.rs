@@ -18,7 +18,7 @@ use crate::workload::Anyone;
 /// Clients that use leases.
 pub const LEASES: Usage = Usage {
     functions: &["grant", "keepalive", "alive"],
-    requests,
+    requests: Some(requests),
     judge,
 };
 

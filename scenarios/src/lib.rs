@@ -4,9 +4,12 @@
 //! |---|---|
 //! | [`scenario`] | [`Scenario`], which is data: machines, workload, faults, times |
 //! | [`catalog`] | all scenarios, by name |
+//! | [`traffic`] | every call of the etcd API, drawn from the seed, against any endpoints |
+//! | [`api`] | that traffic in a simulated world |
 //! | [`client`] | a client that speaks etcd's API to one node |
 //! | [`usage`] | what clients do, and how their answers are judged |
 //! | [`workload`] | reads, unique writes, deletions and transactions on a few registers |
+//! | [`transactions`] | appends to lists and transfers between accounts, for the checkers of isolation |
 //! | [`leases`], [`locks`] | leases that are renewed for a while; a lock with fencing tokens |
 //! | `sessions` | the part of a client that uses them |
 //! | [`watching`] | watchers of every node, which are told every change or list all keys again |
@@ -25,6 +28,7 @@
 //! before the run. Nodes know nothing of the test. Clients reach them through etcd's API over the
 //! same failing network, as Kubernetes would.
 
+pub mod api;
 pub mod archive;
 pub mod calm;
 pub mod catalog;
@@ -41,6 +45,8 @@ pub mod scenario;
 pub mod serving;
 mod sessions;
 pub mod soak;
+pub mod traffic;
+pub mod transactions;
 pub mod usage;
 pub mod watching;
 pub mod workload;

@@ -17,7 +17,7 @@ use crate::usage::Usage;
 /// Clients that use a lock.
 pub const LOCKS: Usage = Usage {
     functions: &["acquire", "guarded", "release"],
-    requests: |_| Box::new(Requests::default()),
+    requests: Some(|_| Box::new(Requests::default())),
     judge,
 };
 

@@ -122,6 +122,9 @@ struct Left {
 
 fn run_in<E: Engine>(scenario: &Scenario, seed: Seed, engine: EngineName, keep: Keep) -> Run {
     let left = simulate::<E, _>(seed, keep, |world| {
+        if scenario.usage.requests.is_none() {
+            runtime::buggify::set_limits(crate::api::limits(seed).0);
+        }
         let (evidence, asked_since) = live(scenario, seed, world);
         if let Ok(history) = &evidence.history {
             note(world, history);
@@ -207,15 +210,33 @@ fn live<E: Engine>(
         }
         let compacting = archive.clone().compact(nodes.clone(), followers.clone());
         let _ = cluster.world().spawn(CLIENTS, compacting);
-    } else {
+    } else if scenario.usage.requests.is_some() {
         let compacting = compact(machines.clone());
         let _ = cluster.world().spawn(CLIENTS, compacting);
     }
     // Clients also ask the machines in reserve, which answer once they have joined.
     let calm = Calm::default();
-    let asking = ask::<E>(scenario, seed, machines, calm.clone());
-    let answer = cluster.world().spawn(CLIENTS, asking);
     let asked = cluster.world().now();
+    let answer = if scenario.usage.requests.is_some() {
+        cluster
+            .world()
+            .spawn(CLIENTS, ask::<E>(scenario, seed, machines, calm.clone()))
+    } else {
+        let settings = crate::traffic::Settings {
+            clients: scenario.workload.clients,
+            pause: scenario.workload.pause,
+            operations: None,
+            requests: Vec::new(),
+            authentication: None,
+        };
+        crate::api::start(
+            &mut cluster,
+            CLIENTS,
+            settings,
+            span(scenario, calm.clone()),
+            seed,
+        )
+    };
     let mut disturbed = Disturbed {
         cluster: &mut cluster,
         plan,
@@ -229,7 +250,7 @@ fn live<E: Engine>(
     let unfinished = disturbed.unfinished;
     calm.begin();
     let calm_since = cluster.world().now() - asked;
-    let bound = scenario.calm_for + scenario.converges_within + TIMEOUT * 2;
+    let bound = scenario.calm_for + scenario.converges_within + TIMEOUT * 6;
     let history = cluster.until(bound, || answer.take());
     let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
     // The overtime of the clients counts as time to converge.
@@ -354,13 +375,7 @@ fn ask<E: Engine>(
     nodes: Vec<HostId>,
     calm: Calm,
 ) -> impl Future<Output = Result<History, String>> + Send + use<E> {
-    let span = Span {
-        time: scenario.disturbed_for + scenario.calm_for,
-        calm: calm.clone(),
-        calm_for: scenario.calm_for,
-        // The cluster may take as long to converge after the heal.
-        overtime: scenario.converges_within,
-    };
+    let span = span(scenario, calm.clone());
     let mut generator = scenario.workload.generator(&scenario.usage, span);
     let settings = Settings {
         clients: scenario.workload.clients,
@@ -385,6 +400,16 @@ fn ask<E: Engine>(
         )
         .await
         .map_err(|error| format!("the recording is broken: {error}"))
+    }
+}
+
+fn span(scenario: &Scenario, calm: Calm) -> Span {
+    Span {
+        time: scenario.disturbed_for + scenario.calm_for,
+        calm,
+        calm_for: scenario.calm_for,
+        // The cluster may take as long to converge after the heal.
+        overtime: scenario.converges_within,
     }
 }
 

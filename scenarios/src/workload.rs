@@ -31,14 +31,14 @@ const MEMORY: u64 = 1 << 30;
 /// Clients that read and write registers.
 pub const REGISTERS: Usage = Usage {
     functions: &["put", "get", "txn"],
-    requests: |workload| requests(workload.registers, false),
+    requests: Some(|workload| requests(workload.registers, false)),
     judge: |history, _| linearizable(history),
 };
 
 /// The same, and clients delete registers as well.
 pub const DELETED_REGISTERS: Usage = Usage {
     functions: &["put", "get", "txn", "delete"],
-    requests: |workload| requests(workload.registers, true),
+    requests: Some(|workload| requests(workload.registers, true)),
     judge: |history, _| linearizable(history),
 };
 
@@ -79,7 +79,10 @@ impl Workload {
             end: None,
             calm_since: None,
             unanswered: usage.functions.iter().copied().collect(),
-            inner: stagger(self.pause, (usage.requests)(self)),
+            inner: stagger(
+                self.pause,
+                usage.requests.expect("the usage has a generator")(self),
+            ),
         }
     }
 }

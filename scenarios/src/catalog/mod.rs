@@ -290,6 +290,7 @@ pub const ALL: &[Scenario] = &[
         name: "swarm",
         story: "three to five nodes survive any faults that the seed draws",
         faults: Faults::Swarm,
+        usage: crate::api::API,
         converges_within: secs(90),
         ..USUAL_SCENARIO
     },

@@ -21,7 +21,7 @@ use std::time::Duration;
 use quorate::raft::config::Timing;
 
 pub use self::handles::{Cut, NodeHandle};
-pub use self::requests::{Failure, client_channel};
+pub use self::requests::{Failure, client_address, client_channel};
 
 use self::intruding::Intruders;
 use self::members::{Goal, MemberRequest};

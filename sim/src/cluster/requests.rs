@@ -42,8 +42,13 @@ pub fn client_channel(node: HostId, timeout: Duration) -> Channel {
         backoff_min: Duration::from_millis(50),
         backoff_max: Duration::from_millis(500),
     };
-    let dial = PlainDial::new(format!("{}:{CLIENT_PORT}", node.ip()));
-    Channel::new(dial, options)
+    Channel::new(PlainDial::new(client_address(node)), options)
+}
+
+/// The address of a node's etcd API.
+#[must_use]
+pub fn client_address(node: HostId) -> String {
+    format!("{}:{CLIENT_PORT}", node.ip())
 }
 
 impl<E: Engine> Cluster<'_, E> {

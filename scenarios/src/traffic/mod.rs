@@ -1,0 +1,279 @@
+//! Traffic over the whole etcd API, drawn from a seed and recorded for
+//! [the judge that replays it](quorate_jepsen_style::check::replay).
+//!
+//! The clients know only addresses and the runtime. So they run in a simulation, and in production
+//! against real processes or etcd. The cluster should be new, and nobody else may change its keys.
+//!
+//! | file | noun |
+//! |---|---|
+//! | `plan` | what the seed draws: [`Kind`]s of requests, sizes, and the node's [`Limits`] |
+//! | `postponed` | known faults of the node that are kept out of the draw |
+//! | `actions` | the calls of each kind |
+//! | `draws` | random operations on keys |
+//! | `sessions` | renewers, locks and elections |
+//! | `watching` | witnesses and other watchers |
+//! | `probing` | status and serializable reads at each node |
+//! | `client` | a client, which records its calls |
+//! | `shared` | what clients share |
+//! | `calls`, `messages` | requests and responses as etcd's messages |
+//! | `link` | the connection to an [`Endpoint`] |
+
+mod actions;
+mod calls;
+mod client;
+mod draws;
+mod link;
+mod messages;
+mod plan;
+mod postponed;
+mod probing;
+mod sessions;
+mod shared;
+mod watching;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate::runtime::{self, Instant};
+use quorate_jepsen_style::check::replay::{
+    Access, Admin, Conditions, Error, Header, Keys, Op, Plain, Put, Range, Recording, Request,
+    Response,
+};
+use quorate_jepsen_style::random::Random;
+
+pub use self::link::Endpoint;
+pub use self::plan::{Kind, Limits, Settings};
+
+use self::client::{ANN, Client, Identity, PASSWORDS, ROOT};
+use self::link::Link;
+use self::plan::Plan;
+use self::shared::{Phase, Shared, nanoseconds};
+use crate::workload::Span;
+
+/// How long a cluster without faults may take to be prepared.
+const PREPARED_WITHIN: Duration = Duration::from_secs(30);
+/// How long the clients may take for what they have begun.
+const ENDS_WITHIN: Duration = Duration::from_secs(20);
+/// How long the witnesses may take for the last revision. The judge allows them less.
+const SEEN_WITHIN: Duration = Duration::from_secs(3);
+/// How long a token of a node or of etcd lives by default.
+const TOKEN_LIFE: Duration = Duration::from_secs(300);
+
+/// The cluster under test, and what it promises in this run.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// All nodes, also those that may join later.
+    pub endpoints: Vec<Endpoint>,
+    /// The limits that are lowered in its nodes. Real processes have none.
+    pub limits: Limits,
+    /// Whether the servers are etcd.
+    pub is_etcd: bool,
+    /// Whether the run has no faults at all.
+    pub is_faultless: bool,
+    /// How much faster or slower a node's clock may run, in millionths. `None` if clocks may jump.
+    pub drift_per_million: Option<u64>,
+    /// The longest election timeout.
+    pub election_timeout: Duration,
+}
+
+/// The clients of a run, before the faults begin.
+pub struct Traffic {
+    root: Client,
+    settings: Settings,
+}
+
+impl Traffic {
+    /// Reads the keys, adds the users, and waits until every member that responds has all that.
+    /// Times in the recording count from this call. No fault may strike before it returns.
+    ///
+    /// # Errors
+    /// With the call that the cluster did not perform in time.
+    pub async fn prepare(target: Target, settings: Settings, seed: u64) -> Result<Self, String> {
+        let mut random = Random::new(seed);
+        let shared = Shared {
+            links: target.endpoints.into_iter().map(Link::new).collect(),
+            plan: Plan::draw(&settings, &mut random),
+            token_life: target.limits.token_life(),
+            started: runtime::now(),
+            state: Mutex::default(),
+        };
+        let mut root = Client {
+            shared: Arc::new(shared),
+            random,
+            node: 0,
+            identity: Identity::User(ROOT),
+        };
+        let (shared, deadline) = (Arc::clone(&root.shared), runtime::now() + PREPARED_WITHIN);
+        let list = Request::Kv(Op::Get(Range::of(Keys::all())));
+        let Some((header, Response::Get(found))) = insist(&mut root, list, deadline).await? else {
+            return Err("the cluster has refused to list its keys".to_owned());
+        };
+        {
+            let mut state = shared.state();
+            (state.witnessed, state.draws_left) =
+                (header.revision, settings.operations.unwrap_or(u64::MAX));
+            state.recording.conditions = Conditions {
+                is_etcd: target.is_etcd,
+                is_faultless: target.is_faultless,
+                drift_per_million: target.drift_per_million.map(|drift| drift.max(1)),
+                election_timeout: nanoseconds(target.election_timeout),
+                token_life: nanoseconds(shared.token_life.unwrap_or(TOKEN_LIFE) * 9 / 10),
+                largest_revision: target.limits.largest_revision(),
+                revision: header.revision,
+                keys: found.kvs,
+                ..Conditions::default()
+            };
+        }
+        let lasting = shared.state().number();
+        shared.state().leases.push(lasting);
+        let first = [
+            Request::Plain(Plain::Members),
+            Request::Grant(lasting, sessions::LASTING),
+        ];
+        let users = users(shared.plan.authentication)
+            .into_iter()
+            .map(Request::Admin);
+        for request in first.into_iter().chain(users) {
+            insist(&mut root, request, deadline).await?;
+        }
+        shared.state().needs_tokens = shared.plan.authentication;
+        // A node saves what is committed with its next entries, and so keeps it through a crash.
+        for round in 0..3 {
+            write_and_read_everywhere(&mut root, deadline).await?;
+            if round == 0 {
+                let prepared = shared.now();
+                shared.state().recording.conditions.prepared = prepared;
+            }
+        }
+        Ok(Self { root, settings })
+    }
+
+    /// Runs the clients through the faults and the calm. At the end authentication is off again.
+    pub async fn run(mut self, span: Span) -> Recording {
+        let shared = Arc::clone(&self.root.shared);
+        let least_end = runtime::now() + span.time;
+        let witnesses = self.start();
+        while !span.calm.has_begun() {
+            runtime::sleep(Duration::from_millis(50)).await;
+        }
+        let calm = shared.now();
+        shared.state().phase = Phase::Calm;
+        runtime::sleep(span.calm_for.max(least_end - runtime::now())).await;
+        shared.state().phase = Phase::Ending;
+        shared
+            .until(ENDS_WITHIN, |state| state.tasks <= witnesses)
+            .await;
+
+        // A cluster that does not serve is a matter of liveness, which the caller judges.
+        let (root, deadline) = (&mut self.root, runtime::now() + span.overtime);
+        if shared.plan.authentication {
+            turn_authentication_off(root, deadline).await;
+        }
+        let _ = write_and_read_everywhere(root, deadline).await;
+        shared.state().phase = Phase::Closing;
+        shared.until(SEEN_WITHIN, |state| state.tasks == 0).await;
+        shared.state().phase = Phase::Closed;
+        shared.until(ENDS_WITHIN, |state| state.tasks == 0).await;
+
+        let mut recording = std::mem::take(&mut shared.state().recording);
+        recording.conditions.calm = Some(calm);
+        recording.calls.sort_by_key(|call| call.began);
+        recording
+    }
+
+    /// Starts all clients. Returns the number of witnesses.
+    fn start(&mut self) -> usize {
+        let (root, clients) = (&mut self.root, self.settings.clients);
+        let (nodes, wander) = (root.shared.links.len(), root.shared.plan.witnesses_wander);
+        let witnesses = if wander { 2 } else { nodes };
+        let mut at = |place: usize| Client {
+            node: place % nodes,
+            ..root.fork(Identity::User(ROOT))
+        };
+        let mut tasks: Vec<runtime::BoxFuture<'static, ()>> = Vec::new();
+        for place in 0..witnesses {
+            tasks.push(Box::pin(watching::witness(at(place))));
+        }
+        for place in 0..nodes {
+            tasks.push(Box::pin(probing::probe(at(place))));
+        }
+        for place in 0..clients as usize {
+            tasks.push(Box::pin(actions::work(
+                at(place),
+                self.settings.pause * clients,
+            )));
+        }
+        tasks.into_iter().for_each(|task| root.spawn(task));
+        witnesses
+    }
+}
+
+/// The calls that create the users and their first rights.
+fn users(authentication: bool) -> Vec<Admin> {
+    let [one, two] = actions::ROLES.map(str::to_owned);
+    let mut calls = vec![
+        Admin::AddUser(ANN.to_owned(), PASSWORDS[0].to_owned()),
+        Admin::AddRole(one.clone()),
+        Admin::AddRole(two),
+        Admin::Permit(one.clone(), Keys::below("a"), Access::Both),
+        Admin::Permit(one.clone(), Keys::below("b"), Access::Read),
+        Admin::GrantRole(ANN.to_owned(), one),
+    ];
+    if authentication {
+        calls.push(Admin::AddUser(ROOT.to_owned(), PASSWORDS[0].to_owned()));
+        calls.push(Admin::GrantRole(ROOT.to_owned(), ROOT.to_owned()));
+        calls.push(Admin::Enable);
+    }
+    calls
+}
+
+/// Makes a call again and again at any node, until it succeeds or is refused (`None`).
+async fn insist(
+    client: &mut Client,
+    request: Request,
+    deadline: Instant,
+) -> Result<Option<(Header, Response)>, String> {
+    let is_final = |error: &Error| !error.is_outage() && !error.is_of_token();
+    while runtime::now() < deadline {
+        match Box::pin(client.try_call(request.clone())).await {
+            Some(Ok(reply)) => return Ok(Some(reply)),
+            Some(Err(error)) if is_final(&error) => return Ok(None),
+            _ => client.move_on(),
+        }
+        client.idle(200).await;
+    }
+    Err(format!("no node has performed {request:?}"))
+}
+
+/// Writes at any node, and then reads at each one that responds.
+async fn write_and_read_everywhere(client: &mut Client, deadline: Instant) -> Result<(), String> {
+    let put = Put::of("mark", client.value(false), 0);
+    insist(client, Request::Kv(Op::Put(put)), deadline).await?;
+    let read = || Op::Get(Range::of(Keys::one("mark")));
+    insist(client, Request::Kv(read()), deadline).await?;
+    let readers = (0..client.shared.links.len()).map(|node| {
+        let mut reader = Client {
+            node,
+            ..client.fork(client.identity.clone())
+        };
+        async move { reader.kv(read()).await }
+    });
+    join_all(readers).await;
+    Ok(())
+}
+
+async fn turn_authentication_off(root: &mut Client, deadline: Instant) {
+    let mut stranger = root.fork(Identity::Nobody);
+    // A call without a response may have succeeded, and then root cannot log in any more.
+    loop {
+        root.call(Request::Admin(Admin::Disable)).await;
+        let asked = insist(&mut stranger, Request::Admin(Admin::IsEnabled), deadline).await;
+        if !matches!(asked, Ok(Some((_, Response::Flag(true))))) {
+            break;
+        }
+        root.node = stranger.node;
+        root.idle(200).await;
+    }
+    root.shared.state().needs_tokens = false;
+}

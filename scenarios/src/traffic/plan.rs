@@ -1,0 +1,214 @@
+//! What the seed draws for a run: kinds of requests, keys, sizes, and the limits of the nodes.
+
+use std::fmt;
+use std::time::Duration;
+
+use quorate_jepsen_style::random::Random;
+use serde::{Deserialize, Serialize};
+
+/// A kind of requests. Most kinds make a few calls in a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// Puts with all their options.
+    Put,
+    /// Reads of one key.
+    Get,
+    /// Ranges with limits, sorts and filters, at the newest revision and at old ones.
+    List,
+    /// A list in pages at one revision, and a list as a stream.
+    Pages,
+    /// A write, and then a serializable read or a watch at the same node.
+    OwnWrite,
+    /// Deletions of keys and ranges.
+    Delete,
+    /// Transactions that compare ranges, nest, or only read.
+    Txn,
+    /// Create, update and delete by the revision of the last change, as Kubernetes does.
+    Kubernetes,
+    /// Many large values, which one request then deletes.
+    Bulk,
+    /// Requests that are wrong in themselves.
+    Invalid,
+    /// A compaction, and then reads and a watch at its edge.
+    Compact,
+    /// Streams of watchers with all their options.
+    Watch,
+    /// Single calls about leases.
+    Lease,
+    /// Leases with keys, which are renewed steadily and then left to expire.
+    Renewer,
+    /// A lock, with writes that are fenced by its key.
+    Lock,
+    /// An election with a leader that proclaims and resigns, and an observer.
+    Election,
+    /// Changes and lists of users, roles and permissions.
+    Users,
+    /// Requests of a user with few rights, and of a client without a user.
+    Restricted,
+    /// A stream of watchers that outlives its token.
+    Token,
+    /// Hashes, backups, defragmentation, alarms and members.
+    Maintenance,
+    /// Transfers of leadership.
+    MoveLeader,
+}
+
+/// Every kind with its highest weight. Kinds that make many calls have a low one.
+const KINDS: [(Kind, u64); 21] = [
+    (Kind::Put, 16),
+    (Kind::Get, 8),
+    (Kind::List, 12),
+    (Kind::Pages, 3),
+    (Kind::OwnWrite, 6),
+    (Kind::Delete, 6),
+    (Kind::Txn, 16),
+    (Kind::Kubernetes, 10),
+    (Kind::Bulk, 1),
+    (Kind::Invalid, 2),
+    (Kind::Compact, 3),
+    (Kind::Watch, 8),
+    (Kind::Lease, 12),
+    (Kind::Renewer, 3),
+    (Kind::Lock, 4),
+    (Kind::Election, 4),
+    (Kind::Users, 8),
+    (Kind::Restricted, 14),
+    (Kind::Token, 3),
+    (Kind::Maintenance, 4),
+    (Kind::MoveLeader, 6),
+];
+
+/// What a scenario says about its traffic. The seed draws what it leaves open.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// How many clients draw requests at a time.
+    pub clients: u32,
+    /// The mean pause between two draws, over all clients.
+    pub pause: Duration,
+    /// The most draws of a run.
+    pub operations: Option<u64>,
+    /// The kinds of requests. One that stands there twice is drawn twice as often.
+    pub requests: Vec<Kind>,
+    /// Whether authentication is on.
+    pub authentication: Option<bool>,
+}
+
+/// The traffic of one run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// Each kind as often as its weight.
+    pub(super) kinds: Vec<Kind>,
+    /// The number of keys in each of three folders.
+    pub(super) keys: u64,
+    /// One value in so many is large. None is if this is 0.
+    pub(super) large_values: u64,
+    pub(super) authentication: bool,
+    /// Whether two witnesses go from node to node, so that nodes are also without any watcher.
+    pub(super) witnesses_wander: bool,
+    pub(super) witnesses_require_leader: bool,
+}
+
+impl Plan {
+    pub(super) fn draw(settings: &Settings, random: &mut Random) -> Self {
+        let authentication = settings.authentication.unwrap_or(random.below(3) == 0);
+        let has_all = random.below(4) == 0;
+        let mut kinds = Vec::new();
+        for (kind, most) in KINDS {
+            let (is_drawn, weight) = (random.below(3) > 0, 1 + random.below(most));
+            if is_drawn || has_all || kind == Kind::Put {
+                kinds.extend((0..weight).map(|_| kind));
+            }
+        }
+        if !settings.requests.is_empty() {
+            kinds.clone_from(&settings.requests);
+        }
+        kinds.retain(|kind| authentication || !matches!(kind, Kind::Restricted | Kind::Token));
+        Self {
+            kinds,
+            keys: [1, 1, 3, 12][random.below(4) as usize],
+            large_values: [0, 0, 8, 2][random.below(4) as usize],
+            authentication,
+            witnesses_wander: random.below(3) == 0,
+            witnesses_require_leader: random.below(2) == 0,
+        }
+    }
+}
+
+/// The limits of a simulated node that are lower than in production, by their names in `core`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Limits(pub Vec<(&'static str, usize)>);
+
+impl Limits {
+    const TOKEN_SECONDS: &str = "limit/token.seconds";
+    const REVISION_BYTES: &str = "limit/revision.bytes";
+
+    /// Lowers each limit in half of all runs.
+    #[must_use]
+    pub fn draw(seed: u64) -> Self {
+        let choices: [(&str, &[usize]); 8] = [
+            ("limit/batch.entries", &[2, 5]),
+            ("limit/batch.held-bytes", &[1, 4 << 10]),
+            ("limit/page.keys", &[1, 2, 5]),
+            ("limit/page.bytes", &[1, 600, 5_000]),
+            ("limit/feed.bytes", &[1, 2_000, 20_000]),
+            ("limit/feed.lease-changes", &[1, 4]),
+            // The witnesses have to get every revision, and none has so much for them.
+            (Self::REVISION_BYTES, &[32 << 10]),
+            (Self::TOKEN_SECONDS, &[2]),
+        ];
+        let mut random = Random::new(seed);
+        let drawn = choices.into_iter().filter_map(|(name, values)| {
+            let value = *random.among(values)?;
+            (random.below(2) == 0).then_some((name, value))
+        });
+        // At its real cost, a password would take as long as a simulated second of a cluster.
+        Self(drawn.chain([("limit/password.cost", 4)]).collect())
+    }
+
+    fn get(&self, name: &str) -> Option<u64> {
+        let found = self.0.iter().find(|(known, _)| *known == name);
+        found.map(|(_, value)| *value as u64)
+    }
+
+    /// How long a token lives that nobody uses, if that is shorter than a run.
+    pub(super) fn token_life(&self) -> Option<Duration> {
+        self.get(Self::TOKEN_SECONDS).map(Duration::from_secs)
+    }
+
+    pub(super) fn largest_revision(&self) -> Option<u64> {
+        self.get(Self::REVISION_BYTES)
+    }
+}
+
+impl fmt::Display for Limits {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let limits = self.0.iter().map(|(name, value)| format!("{name}={value}"));
+        formatter.write_str(&limits.collect::<Vec<_>>().join(" "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn seeds_draw_every_kind_and_a_scenario_can_name_its_own() {
+        let mut settings = Settings {
+            clients: 1,
+            pause: Duration::ZERO,
+            operations: None,
+            requests: Vec::new(),
+            authentication: None,
+        };
+        let kinds = |settings: &Settings, seed| {
+            BTreeSet::from_iter(Plan::draw(settings, &mut Random::new(seed)).kinds)
+        };
+        let sizes = BTreeSet::from_iter((0..50).map(|seed| kinds(&settings, seed).len()));
+        assert!(sizes.contains(&KINDS.len()) && sizes.len() > 3, "{sizes:?}");
+        settings.requests = vec![Kind::Lock];
+        assert_eq!(kinds(&settings, 1), [Kind::Lock].into());
+    }
+}

@@ -1,0 +1,104 @@
+//! What all clients of a run share: the links, the recording, and what they have learned.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate::runtime::{self, Instant};
+use quorate_jepsen_style::check::replay::{KeyValue, Login, Recording, Time};
+
+use super::link::Link;
+use super::plan::{Kind, Plan};
+
+/// The parts of a run, in their order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    #[default]
+    Faults,
+    Calm,
+    /// Only the witnesses go on.
+    Ending,
+    /// The witnesses end when they have seen the newest revision.
+    Closing,
+    Closed,
+}
+
+/// A token, and the login that has brought it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Token {
+    pub(super) text: String,
+    pub(super) login: Login,
+}
+
+pub(super) struct Shared {
+    pub(super) links: Vec<Link>,
+    pub(super) plan: Plan,
+    /// How long an unused token lives, if a run is longer.
+    pub(super) token_life: Option<Duration>,
+    pub(super) started: Instant,
+    pub(super) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) recording: Recording,
+    pub(super) phase: Phase,
+    last_time: Time,
+    last_number: i64,
+    /// How many more requests may be drawn.
+    pub(super) draws_left: u64,
+    /// The newest revision of any response.
+    pub(super) newest: i64,
+    /// The witnesses have seen every revision up to this one. Compaction stays behind it.
+    pub(super) witnessed: i64,
+    /// The keys at that revision.
+    pub(super) keys: BTreeMap<String, KeyValue>,
+    /// The highest revision that a client has tried to compact.
+    pub(super) compacted: i64,
+    /// The leases that single calls use, newest last. The first one outlives the run.
+    pub(super) leases: Vec<i64>,
+    /// Whether clients need tokens at present.
+    pub(super) needs_tokens: bool,
+    pub(super) tokens: BTreeMap<&'static str, Token>,
+    /// How many sessions of each kind run.
+    pub(super) sessions: BTreeMap<Kind, u32>,
+    /// How many tasks run.
+    pub(super) tasks: usize,
+}
+
+impl State {
+    /// A number that this run has not used yet.
+    pub(super) fn number(&mut self) -> i64 {
+        self.last_number += 1;
+        self.last_number
+    }
+}
+
+impl Shared {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.state().phase
+    }
+
+    /// The present time. Each call returns a later one, so that times alone order all events.
+    pub(super) fn now(&self) -> Time {
+        let mut state = self.state();
+        state.last_time = nanoseconds(runtime::now() - self.started).max(state.last_time + 1);
+        state.last_time
+    }
+
+    /// Waits until a condition holds, but no longer than `bound`.
+    pub(super) async fn until(&self, bound: Duration, holds: impl Fn(&State) -> bool) {
+        let deadline = runtime::now() + bound;
+        while !holds(&self.state()) && runtime::now() < deadline {
+            runtime::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+pub(super) fn nanoseconds(time: Duration) -> Time {
+    Time::try_from(time.as_nanos()).unwrap_or(Time::MAX)
+}
