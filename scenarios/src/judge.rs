@@ -208,8 +208,13 @@ mod tests {
 
     const SEED: Seed = Seed::new(1);
 
+    /// The verdict of a scenario, or else of a swarm on registers.
     fn verdict(name: &str, evidence: &Evidence) -> Verdict {
-        judge(find(name).unwrap(), SEED, evidence).verdict
+        let swarm = Scenario {
+            usage: crate::workload::REGISTERS,
+            ..find("swarm").unwrap().clone()
+        };
+        judge(find(name).unwrap_or(&swarm), SEED, evidence).verdict
     }
 
     #[test]
@@ -240,8 +245,8 @@ mod tests {
             ..evidence(GOOD)
         };
         assert!(!find("swarm").unwrap().options(SEED).faults.is_empty());
-        assert_eq!(verdict("swarm", &silent), Verdict::Unknown);
-        assert_eq!(verdict("swarm", &evidence(GOOD)), Verdict::Pass);
+        assert_eq!(verdict("registers", &silent), Verdict::Unknown);
+        assert_eq!(verdict("registers", &evidence(GOOD)), Verdict::Pass);
     }
 
     #[test]

@@ -7,8 +7,8 @@
 //! A planted bug is a line that makes the program wrong while the bug is switched on. It shows
 //! whether a harness would find the real bug. A name is `bug/` followed by what goes wrong.
 //!
-//! A limit is the size of a batch, a page or a buffer. A simulator may lower it, so that a small run
-//! reaches it. A name is `limit/` followed by what is limited.
+//! A limit is the size of a batch, a page or a buffer. A simulator may lower it, so that a small
+//! run reaches it. A name is `limit/` followed by what is limited.
 //!
 //! Only the simulators turn on the feature `buggify`. Without it, all of these compile to nothing,
 //! names included. `core/tests/buggify.rs` checks that all points use these macros.

@@ -184,7 +184,7 @@ impl<B: Backend> WatchStream<B> {
     async fn advance(&mut self) -> Result<bool, Status> {
         if let (Some(asked), Some(subscription)) = (self.asked_at, &self.subscription) {
             let reached = self.watchers.reached(subscription.head());
-            if reached >= asked {
+            if reached >= asked && !self.watchers.is_any_beyond(reached) {
                 self.asked_at = None;
                 self.watchers.report_progress(reached);
                 return Ok(true);
@@ -221,8 +221,9 @@ impl<B: Backend> WatchStream<B> {
         }
     }
 
-    /// Reads the changes from revision `first` on for the watchers that wait for it. A revision that
-    /// is too large is read for one watcher at a time, because each may need only a part of it.
+    /// Reads the changes from revision `first` on for the watchers that wait for it. A revision
+    /// that is too large is read for one watcher at a time, because each may need only a part of
+    /// it.
     async fn read_history(&mut self, first: Revision) -> Result<(), Status> {
         let alone = self.watchers.waiting_for(first);
         let (alone, interest) = alone.filter(|_| self.oversized == Some(first)).unzip();

@@ -508,6 +508,14 @@ impl Watchers {
         Revision(reached.min().map_or(head.0, |reached| reached.min(head.0)))
     }
 
+    /// Whether a watcher was sent a revision after `reached`. A client resumes all its watchers
+    /// after the revision of a progress response, so that watcher would get events twice.
+    pub(super) fn is_any_beyond(&self, reached: Revision) -> bool {
+        let is_beyond =
+            |watcher: &Watcher| watcher.start <= reached && watcher.next.0 - 1 > reached.0;
+        self.watchers.values().any(is_beyond) && !planted!("bug/watch.progress-goes-back")
+    }
+
     /// Whether the client may hear of progress up to `head`. As in etcd, there has to be a watcher,
     /// and no watcher may start after `head`. The client of such a watcher would take the revision
     /// for its new start.

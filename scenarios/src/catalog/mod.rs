@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate_sim::faults::Kind;
 
+use crate::api::API;
 use crate::disturb::{drawn_faults, finished_faults};
 use crate::judge::converges;
 use crate::leases::LEASES;
@@ -20,6 +21,7 @@ use crate::locks::LOCKS;
 use crate::run::{LISTED_AGAIN, ROLE_CHANGED};
 use crate::scenario::{Faults, Scenario, Workload};
 use crate::serving::goes_on_writing;
+use crate::transactions::{BANK, LIST_APPEND};
 use crate::workload::{DELETED_REGISTERS, REGISTERS};
 
 const fn secs(secs: u64) -> Duration {
@@ -288,9 +290,25 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "swarm",
-        story: "three to five nodes survive any faults that the seed draws",
+        story: "three to five nodes answer every call of the etcd API rightly, whatever faults the seed draws",
         faults: Faults::Swarm,
-        usage: crate::api::API,
+        usage: API,
+        converges_within: secs(90),
+        ..USUAL_SCENARIO
+    },
+    Scenario {
+        name: "list_append",
+        story: "transactions that append to lists are strictly serializable, whatever faults the seed draws",
+        faults: Faults::Swarm,
+        usage: LIST_APPEND,
+        converges_within: secs(90),
+        ..USUAL_SCENARIO
+    },
+    Scenario {
+        name: "bank",
+        story: "transfers between accounts keep the total, whatever faults the seed draws",
+        faults: Faults::Swarm,
+        usage: BANK,
         converges_within: secs(90),
         ..USUAL_SCENARIO
     },

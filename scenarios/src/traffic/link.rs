@@ -158,7 +158,8 @@ pub(super) fn decode<M: Message + Default>(responses: &[Bytes]) -> Result<M, Sta
     Ok(message)
 }
 
-/// A stream whose type names no lifetime. With one, the compiler cannot prove that a call is `Send`.
+/// A stream whose type names no lifetime. With one, the compiler cannot prove that a call is
+/// `Send`.
 struct Requests(BoxStream<'static, Bytes>);
 
 impl Stream for Requests {

@@ -171,6 +171,8 @@ scenarios![
     slow,
     intruders,
     swarm,
+    list_append,
+    bank,
     watches_swarm,
     leases_swarm,
     locks_swarm

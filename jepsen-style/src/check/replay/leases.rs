@@ -70,7 +70,7 @@ impl Leases {
                     life.granted = life.granted.or(response.map(|_| call.ended));
                 }
                 Request::Revoke(_) if call.may_act() => {
-                    drop(life.revoked.get_or_insert(call.began))
+                    life.revoked.get_or_insert(call.began);
                 }
                 Request::Renew(_) if call.is_unknown() => {
                     life.renewed = life.renewed.max(call.ended + AFTERMATH);
@@ -212,10 +212,9 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
             for id in ids.iter().filter(|id| !is_anonymous(id)) {
                 leases.may_exist(*id, call)?;
             }
-            let missing = leases.0.keys().filter(|id| !ids.contains(id));
+            let mut missing = leases.0.keys().filter(|id| !ids.contains(id));
             missing
-                .map(may_be_gone)
-                .collect::<Result<(), _>>()
+                .try_for_each(may_be_gone)
                 .map_err(|why| format!("the list lacks a lease: {why}"))
         }
         _ => Err(super::unexpected(call)),

@@ -4,7 +4,8 @@
 //! The judge performs the writes in that order in its own model. It then compares each response and
 //! each event with the model at the revision in its header. Real time bounds that revision: a
 //! linearizable call is not behind anything that was told before, and a serializable read is not
-//! behind what its own node has told. An error is right only if some state during the call gives it.
+//! behind what its own node has told. An error is right only if some state during the call gives
+//! it.
 //!
 //! | file | noun |
 //! |---|---|

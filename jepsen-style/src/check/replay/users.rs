@@ -186,7 +186,8 @@ impl<'a> During<'a> {
             return Ok(());
         };
         if is(Refusal::BAD_TOKEN) || is(Refusal::OLD_TOKEN) {
-            // Faults end tokens in many ways: by wrong clocks, and by the signer's loss of its role.
+            // Faults end tokens in many ways: by wrong clocks, and by the signer's loss of its
+            // role.
             let mut changes = self.users.0.values().flatten().map(|(call, _)| call);
             require!(
                 !judge.conditions.is_faultless
