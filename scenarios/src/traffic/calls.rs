@@ -62,7 +62,7 @@ pub(super) async fn perform(line: Line<'_>, request: &Request, extra: &mut Extra
     let responses = line.all(name, encoded).await?;
     match request {
         Request::Admin(Admin::Login(..)) => {
-            extra.token = decode::<pb::AuthenticateResponse>(&responses)?.token
+            extra.token = decode::<pb::AuthenticateResponse>(&responses)?.token;
         }
         Request::Plain(Plain::Members) => {
             for member in decode::<pb::MemberListResponse>(&responses)?.members {
