@@ -464,7 +464,7 @@ async fn writes_go_on_while_the_files_are_made_smaller() {
     });
     let defragmenter = replica.upkeep().defragmenter().unwrap();
     let mut steps = 0;
-    while defragmenter.step(64 << 20).await.unwrap() == Shrink::More {
+    while defragmenter.step().await.unwrap() == Shrink::More {
         steps += 1;
         let before = written.load(Ordering::SeqCst);
         until("a write between two steps", || {

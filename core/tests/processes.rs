@@ -390,7 +390,7 @@ fn a_node_whose_log_is_gone_or_damaged_does_not_start() {
     overwrite(&place.data().join("identity.json"), br#"{"format": 99}"#);
     place
         .refusal(&["start"])
-        .is(DATA_DIRECTORY, &["format 99", "newer"]);
+        .is(DATA_DIRECTORY, &["format 99", "only format 1"]);
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! If a recovery is interrupted anywhere, the directory starts as it was or as it was to become, or
-//! the node says what to do.
+//! If a recovery is interrupted anywhere, the directory starts as it was or as it was to become.
 //!
 //! `disk_images` copies the data directory before each change, so there is a copy for every moment
 //! at which the machine could lose power.
@@ -19,8 +18,9 @@ use quorate::raft::types;
 use quorate::runtime;
 use quorate::runtime::WallTime;
 use quorate::state::{Reader, State};
-use quorate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
+use quorate::storage::data_dir::{Beginning, Directory, NodeRecord};
 use quorate::storage::sqlite::{Databases, OpenMode};
+use quorate::storage::staging::before_recovery;
 use quorate::tls::validity::{AUTHORITY_LIFE, NODE_LIFE};
 
 use crate::disk_images::{self, DiskImages, copy};
@@ -46,9 +46,9 @@ async fn value(node: &Node) -> (i64, Option<Vec<u8>>) {
         ..RangeRequest::default()
     };
     let readers = node.replica().readers().await.unwrap().unwrap();
-    let answer = readers.with(|reader| reader.range(&request)).unwrap();
-    let revision = answer.header.map_or(0, |header| header.revision);
-    (revision, answer.kvs.first().map(|kv| kv.value.to_vec()))
+    let response = readers.with(|reader| reader.range(&request)).unwrap();
+    let revision = response.header.map_or(0, |header| header.revision);
+    (revision, response.kvs.first().map(|kv| kv.value.to_vec()))
 }
 
 /// The only voter of a cluster, with some data, after two other members are gone.
@@ -82,78 +82,67 @@ async fn survivor(parent: &Path) -> PathBuf {
     directory
 }
 
-/// Starts a node on the directory and returns its epoch and revision; `None` if it refuses because
-/// of an interrupted recovery.
-async fn start(directory: &Path) -> Option<(u64, i64)> {
-    let node = match Node::start(config(directory), Beginning::Existing).await {
-        Ok(node) => node,
-        Err(NodeError::Directory(DirectoryError::HalfRecovered { .. })) => return None,
-        Err(error) => panic!("{}: {error}", directory.display()),
-    };
+/// Starts a node on the directory, checks its data, and returns its epoch and revision.
+async fn start(directory: &Path) -> (u64, i64) {
+    let started = Node::start(config(directory), Beginning::Existing).await;
+    let node = started.unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     leads(&node).await;
     let epoch = node.identity().epoch.0;
     let (revision, value) = value(&node).await;
     assert_eq!(value.as_deref(), Some(&b"value"[..]));
     Node::stop(node).await;
-    Some((epoch, revision))
+    (epoch, revision)
 }
 
-async fn every_cut_is_told_or_harmless(signer: bool) {
+async fn every_cut_leaves_the_old_node_or_the_new(signer: bool) {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
     if !signer {
         std::fs::remove_file(directory.join("ca.key")).unwrap();
     }
     let images = parent.path().join("images");
-    let mut stopped = disk_images::with_disk(|| examine(&directory)).unwrap();
+    let stopped = disk_images::with_disk(|| examine(&directory)).unwrap();
     let recording = DiskImages::begin(&directory, &images);
     let recovered = stopped.recover().unwrap();
     let count = recording.end();
-    drop(stopped);
     assert_eq!(recovered.new_authority, !signer);
-    // The log is written before the state. This copy has the log of after the recovery and the
-    // state of before.
-    let between = images.join(count.to_string());
-    copy(&images.join("1"), &between);
-    for name in ["state.db", "state.db-wal"] {
-        let before = images.join("0").join(name);
-        let _ = std::fs::remove_file(between.join(name));
-        if before.exists() {
-            std::fs::copy(before, between.join(name)).unwrap();
-        }
-    }
-    let mut refused = 0;
+    copy(&directory, &images.join(count.to_string()));
+    let mut old = 0;
     for cut in 0..=count {
         let directory = images.join(cut.to_string());
-        match start(&directory).await {
-            // Nothing has changed yet.
-            Some((1, _)) => assert_eq!(cut, 0, "cut {cut} is of the old cluster"),
-            Some(other) => panic!("cut {cut} starts in {other:?}"),
-            None => {
-                refused += 1;
-                let place = Directory::new(runtime::disk(), directory.clone());
-                let mut stopped = StoppedNode::examine(place, None).unwrap();
-                let recovered = stopped.recover().unwrap();
-                drop(stopped);
-                let (epoch, revision) = start(&directory).await.unwrap();
-                assert_eq!(epoch, recovered.epoch.0);
-                assert!(epoch > 1 && revision > 1_000_000_000);
-            }
+        if !directory.join("staging.recover/identity.json").exists() && cut == old {
+            old += 1;
+            let again = parent.path().join(format!("again-{cut}"));
+            copy(&directory, &again);
+            assert_eq!(start(&directory).await.0, 1, "cut {cut}");
+            assert_eq!(recover(&again).epoch.0, start(&again).await.0, "cut {cut}");
+        } else {
+            let (epoch, revision) = start(&directory).await;
+            assert_eq!(epoch, recovered.epoch.0, "cut {cut}");
+            assert!(revision > 1_000_000_000);
+            let kept = before_recovery(&directory, recovered.epoch);
+            assert_eq!(start(&kept).await.0, 1, "cut {cut}");
         }
+        assert!(!directory.join("staging.recover").exists(), "cut {cut}");
     }
-    assert!(
-        refused > 4,
-        "only {refused} of {count} cuts were in between"
-    );
-    let (epoch, revision) = start(&directory).await.unwrap();
-    assert_eq!(epoch, recovered.epoch.0);
-    assert!(revision > 1_000_000_000);
+    assert!(old > 4 && count - old > 12, "{old} of {count} cuts are old");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovery_that_is_cut_off_anywhere_is_begun_anew() {
-    every_cut_is_told_or_harmless(true).await;
-    every_cut_is_told_or_harmless(false).await;
+async fn a_recovery_that_is_cut_off_anywhere_leaves_the_old_node_or_the_new() {
+    every_cut_leaves_the_old_node_or_the_new(true).await;
+    every_cut_leaves_the_old_node_or_the_new(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_without_room_for_a_second_state_says_so_and_changes_nothing() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = survivor(parent.path()).await;
+    let refused = disk_images::with_free_bytes(1 << 20, || examine(&directory).unwrap().recover());
+    let refused = refused.unwrap_err().to_string();
+    let expected = "needs 5 MiB of free disk space, and 1 MiB are free";
+    assert!(refused.contains(expected), "{refused}");
+    assert_eq!(start(&directory).await.0, 1);
 }
 
 fn examine(directory: &Path) -> Result<StoppedNode, RecoverError> {
@@ -219,7 +208,7 @@ async fn a_damaged_log_is_replaced_by_a_recovery() {
         assert_eq!(found.survivor().extent, before, "{case}");
         drop(found);
         recover(&directory);
-        start(&directory).await.unwrap();
+        start(&directory).await;
     }
 }
 
@@ -241,7 +230,7 @@ async fn a_damaged_page_of_the_only_copy_loses_nothing_in_a_recovery() {
     assert!(said.contains("a page fails its checksum"), "{said}");
     assert!(said.contains("run `quorate recover` here"), "{said}");
     assert!(recover(&directory).repaired);
-    start(&directory).await.unwrap();
+    start(&directory).await;
     assert!(!recover(&directory).repaired);
 }
 
@@ -252,7 +241,7 @@ async fn a_snapshot_that_the_log_does_not_show_yet_is_recovered() {
     let directory = survivor(parent.path()).await;
     change_log(&directory, |_, index| Step::TruncateFrom(index - 2));
     let recovered = recover(&directory);
-    let (epoch, _) = start(&directory).await.unwrap();
+    let (epoch, _) = start(&directory).await;
     assert_eq!(epoch, recovered.epoch.0);
 }
 
@@ -274,16 +263,16 @@ async fn lost_and_damaged_files_of_an_identity_are_made_anew() {
     for file in ["identity.json", "members.view", "node.crt", "ca.crt"] {
         let path = directory.join(file);
         std::fs::remove_file(&path).unwrap();
-        start(&directory).await.unwrap();
+        start(&directory).await;
         std::fs::write(&path, "").unwrap();
-        start(&directory).await.unwrap();
+        start(&directory).await;
         let mut content = std::fs::read(&path).unwrap();
         assert!(!content.is_empty(), "{file}");
         // A file with a flipped bit may still be readable.
         for place in [content.len() / 4, content.len() * 3 / 4] {
             content[place] ^= 1;
             std::fs::write(&path, &content).unwrap();
-            start(&directory).await.unwrap();
+            start(&directory).await;
             let now = std::fs::read(&path).unwrap();
             assert_ne!(now, content, "{file}: byte {place}");
             content = now;
@@ -291,13 +280,14 @@ async fn lost_and_damaged_files_of_an_identity_are_made_anew() {
     }
 }
 
-/// A disk may lose the write that ended the first start. The node has served clients since.
+/// A disk may lose the renames that ended the first start. The node has served clients since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_start_whose_end_was_lost_does_not_begin_anew() {
-    const UNFINISHED: &str = "{\"unfinished\": \"quorate start\"}\n";
     let parent = tempfile::tempdir().unwrap();
-    let directory = survivor(parent.path()).await;
-    std::fs::write(directory.join("identity.json"), UNFINISHED).unwrap();
+    let directory = parent.path().join("lost");
+    let served = survivor(parent.path()).await;
+    copy(&served, &directory.join("staging.start"));
+    std::fs::remove_file(directory.join("staging.start/lock")).unwrap();
     let node = Node::start(config(&directory), Beginning::Usual).await;
     let node = node.unwrap();
     leads(&node).await;
@@ -305,8 +295,7 @@ async fn first_start_whose_end_was_lost_does_not_begin_anew() {
     Node::stop(node).await;
 
     let empty = parent.path().join("empty");
-    std::fs::create_dir(&empty).unwrap();
-    std::fs::write(empty.join("identity.json"), UNFINISHED).unwrap();
+    std::fs::create_dir_all(empty.join("staging.start")).unwrap();
     let refused = Node::start(config(&empty), Beginning::Existing).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("was interrupted"), "{refused}");
@@ -333,7 +322,7 @@ async fn outdated_data_without_newer_ones_are_recovered() {
     // Otherwise a voter that answers would make `recover` say "start it instead".
     assert!(!examine(&directory).unwrap().survivor().can_return);
     recover(&directory);
-    start(&directory).await.unwrap();
+    start(&directory).await;
 }
 
 /// The join line would expire at once, or never.
@@ -341,17 +330,16 @@ async fn outdated_data_without_newer_ones_are_recovered() {
 async fn no_recovery_begins_while_the_clock_is_absurd() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
-    let place = Directory::new(runtime::disk(), directory.clone());
-    let mut stopped = StoppedNode::examine(place, None).unwrap();
     for absurd in [
         WallTime::from_millis(0),
         runtime::wall() + AUTHORITY_LIFE * 2,
     ] {
+        let stopped = examine(&directory).unwrap();
         let refused = disk_images::at_time(absurd, || stopped.recover());
         let is_refused = matches!(refused, Err(RecoverError::Node(NodeError::Clock(_))));
         assert!(is_refused, "{refused:?}");
     }
-    stopped.recover().unwrap();
+    recover(&directory);
 }
 
 /// A spare has no databases that tell whose directory it is.
@@ -408,7 +396,7 @@ async fn the_state_alone_is_enough_for_a_recovery() {
         assert_eq!(again.err().unwrap().to_string(), refused, "it was changed");
         let recovered = recover(&directory);
         assert!(!recovered.line.addresses.is_empty());
-        let (epoch, _) = start(&directory).await.unwrap();
+        let (epoch, _) = start(&directory).await;
         assert_eq!(epoch, recovered.epoch.0);
     }
 }
@@ -423,7 +411,7 @@ async fn a_survivor_without_its_key_goes_on_as_a_new_member() {
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("node.key"), "{refused}");
     recover(&directory);
-    start(&directory).await.unwrap();
+    start(&directory).await;
     let after = examine(&directory).unwrap().survivor().record.identity.node;
     assert_ne!(before, after);
 }
@@ -464,7 +452,7 @@ async fn a_recovery_knows_the_members_that_only_the_log_has() {
         assert_eq!(found.survivor().revision, 1, "the state was changed");
     }
     recover(&directory);
-    start(&directory).await.unwrap();
+    start(&directory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -286,11 +286,14 @@ async fn missing_file_is_not_opened(directory: PathBuf, _: String) {
 async fn directories_are_listed(directory: PathBuf, _: String) {
     let disk = runtime::disk();
     let filled = directory.join("filled");
-    disk.create_directory_with(&filled, "first", b"text")
+    disk.create_directory_with(&filled, "inner").unwrap();
+    assert_eq!(disk.list(&filled).unwrap(), ["inner"]);
+    let (inner, first) = (filled.join("inner"), filled.join("first"));
+    disk.write(&inner.join("first"), b"text", Access::Public)
         .unwrap();
-    assert_eq!(disk.list(&filled).unwrap(), ["first"]);
-    let content = disk.read(&filled.join("first")).unwrap();
-    assert_eq!(content.as_deref(), Some(&b"text"[..]));
+    disk.rename(&inner.join("first"), &first).unwrap();
+    assert_eq!(disk.read(&first).unwrap().as_deref(), Some(&b"text"[..]));
+    disk.remove_directory(&inner).unwrap();
     assert_eq!(disk.list(&directory).unwrap(), ["filled"]);
     disk.remove(&filled.join("first")).unwrap();
     disk.remove_directory(&filled).unwrap();

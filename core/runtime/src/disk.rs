@@ -118,7 +118,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// When the file cannot be read, written or synced.
     fn write_anew(&self, path: &Path) -> io::Result<u64>;
 
-    /// Renames a file durably and replaces the target.
+    /// Renames a file durably and replaces the target, which may be in another directory.
     ///
     /// # Errors
     /// When the file cannot be renamed.
@@ -162,13 +162,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// When the directory cannot be created.
     fn create_directory(&self, directory: &Path) -> io::Result<()>;
 
-    /// Creates a directory that holds one file, durably and in one step: after a crash there are
-    /// both or neither. Its parents are created as well.
+    /// Creates a directory with the empty subdirectory `inner`, durably and in one step: after a
+    /// crash there are both or neither. Its parents are created as well.
     ///
     /// # Errors
     /// When the directory exists and is not empty, or cannot be created.
-    fn create_directory_with(&self, directory: &Path, file: &str, content: &[u8])
-    -> io::Result<()>;
+    fn create_directory_with(&self, directory: &Path, inner: &str) -> io::Result<()>;
 
     /// Removes an empty directory durably.
     ///

@@ -103,7 +103,11 @@ impl Disk for StdDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)?;
-        Self::sync_directory_of(to)
+        Self::sync_directory_of(to)?;
+        if from.parent() != to.parent() {
+            Self::sync_directory_of(from)?;
+        }
+        Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -159,27 +163,19 @@ impl Disk for StdDisk {
             .try_for_each(Self::sync_directory_of)
     }
 
-    fn create_directory_with(
-        &self,
-        directory: &Path,
-        file: &str,
-        content: &[u8],
-    ) -> io::Result<()> {
+    fn create_directory_with(&self, directory: &Path, inner: &str) -> io::Result<()> {
         let name = directory.file_name().unwrap_or_default();
         let new = directory.with_file_name(format!(".{}.new", name.to_string_lossy()));
         self.create_directory(&new)?;
-        // An earlier attempt may have left the file.
-        let path = new.join(file);
-        let known = [path.clone(), Self::beside(&path)];
-        if self
-            .list(&new)?
-            .iter()
-            .any(|name| !known.contains(&new.join(name)))
-        {
+        // An earlier attempt may have left empty subdirectories.
+        for name in self.list(&new)? {
+            if self.remove_directory(&new.join(name)).is_ok() {
+                continue;
+            }
             let problem = format!("{} is in the way", new.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, problem));
         }
-        self.write(&path, content, Access::Public)?;
+        self.create_directory(&new.join(inner))?;
         self.rename(&new, directory)
     }
 
@@ -264,19 +260,16 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let strange = parent.path().join(".data.new");
         StdDisk.create_directory(&strange).unwrap();
-        for file in ["identity.json", "log.db"] {
-            let written = StdDisk.write(&strange.join(file), b"precious", Access::Private);
-            written.unwrap();
-        }
+        let file = strange.join("log.db");
+        StdDisk.write(&file, b"precious", Access::Private).unwrap();
         let data = parent.path().join("data");
-        let refused = StdDisk.create_directory_with(&data, "identity.json", b"");
+        let refused = StdDisk.create_directory_with(&data, "inner");
         assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        let kept = fs::read(strange.join("identity.json")).unwrap();
-        assert_eq!(kept, b"precious");
-        // An attempt that was interrupted leaves only the file.
-        StdDisk.remove(&strange.join("log.db")).unwrap();
-        let created = StdDisk.create_directory_with(&data, "identity.json", b"new");
-        created.unwrap();
-        assert_eq!(fs::read(data.join("identity.json")).unwrap(), b"new");
+        assert_eq!(fs::read(&file).unwrap(), b"precious");
+        // An attempt that was interrupted leaves only an empty subdirectory.
+        StdDisk.remove(&file).unwrap();
+        StdDisk.create_directory(&strange.join("other")).unwrap();
+        StdDisk.create_directory_with(&data, "inner").unwrap();
+        assert_eq!(StdDisk.list(&data).unwrap(), ["inner"]);
     }
 }

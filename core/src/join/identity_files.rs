@@ -20,7 +20,8 @@ use zeroize::Zeroizing;
 use super::joiner::{Attempt, Found, Membership};
 use crate::ids::{ClusterId, NodeId};
 use crate::membership::view::MemberView;
-use crate::runtime::{self, Access, Disk};
+use crate::runtime::{Access, Disk};
+use crate::storage::data_dir::Directory;
 use crate::storage::file_names::{
     CA_CERTIFICATE, CA_KEY, JOIN_ATTEMPT, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY,
 };
@@ -35,7 +36,7 @@ pub struct IdentityFiles {
     directory: PathBuf,
 }
 
-/// As the attempt stands in its file; numbers are strings, because JSON's own lose the last digits
+/// `join-attempt.json` as it is stored. Ids are strings, because JSON numbers lose the last digits
 /// of 64 bits.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct AttemptFile {
@@ -44,27 +45,19 @@ struct AttemptFile {
     seed: [u8; 32],
 }
 
-/// The key of a field that [`MemberView`] does not have: 32 bits with the number 15. It ends the
-/// file, and covers what is before it. Files of the first versions have none.
-const CHECKSUM: u8 = 15 << 3 | 5;
-
 fn with_checksum(mut message: Vec<u8>) -> Vec<u8> {
-    let checksum = crc32fast::hash(&message);
-    message.push(CHECKSUM);
-    message.extend(checksum.to_le_bytes());
+    message.extend(crc32fast::hash(&message).to_le_bytes());
     message
 }
 
-/// Reads a view. `None` if it is not as it was written.
+/// Decodes the content of `members.view`. `None` if it fails its checksum.
 fn read_view(bytes: &[u8]) -> Option<MemberView> {
-    let message = match bytes.split_last_chunk::<5>() {
-        Some((message, [CHECKSUM, checksum @ ..])) => {
-            let is_right = u32::from_le_bytes(*checksum) == crc32fast::hash(message);
-            is_right.then_some(message)?
-        }
-        _ => bytes,
-    };
-    MemberView::decode(message).ok()
+    let (message, checksum) = bytes.split_last_chunk()?;
+    let is_intact = u32::from_le_bytes(*checksum) == crc32fast::hash(message);
+    // The checksum of no bytes is 0, so a file of four zeros would pass.
+    MemberView::decode(message)
+        .ok()
+        .filter(|_| is_intact && !message.is_empty())
 }
 
 /// The node's identity, and the members that it knew when it last ran.
@@ -101,10 +94,16 @@ impl IdentityFiles {
         }
     }
 
+    /// The files of a data directory, or of a staging directory.
+    #[must_use]
+    pub fn of(directory: &Directory) -> Self {
+        Self::new(directory.shared_disk(), directory.path())
+    }
+
     /// The identity or unfinished join that is here.
     ///
     /// # Errors
-    /// When a file cannot be read, or is not what it should be.
+    /// When a file cannot be read, or is damaged.
     pub fn found(&self) -> io::Result<Found> {
         if let Some(kept) = self.read()? {
             let identity = PeerIdentity::from_certificate(kept.credentials.certificate())
@@ -136,7 +135,7 @@ impl IdentityFiles {
     /// Keeps an attempt.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When a file cannot be written.
     pub fn save(&self, attempt: &Attempt) -> io::Result<()> {
         self.disk.create_directory(&self.directory)?;
         let file = AttemptFile {
@@ -152,23 +151,18 @@ impl IdentityFiles {
     /// Keeps a membership, and forgets the attempt that led to it.
     ///
     /// # Errors
-    /// When it cannot be written; then the attempt is still there.
+    /// When a file cannot be written. The attempt stays then.
     pub fn store(&self, membership: &Membership) -> io::Result<()> {
         self.disk.create_directory(&self.directory)?;
         let issuer = name::issuer_among(&membership.certificate, &membership.view.trusted);
         let issuer = issuer
             .ok_or_else(|| io::Error::other("the certificate is of no CA that is trusted"))?;
-        let chain = certificate_to_pem(&membership.certificate) + &certificate_to_pem(issuer);
         self.disk.write(
             &self.path(NODE_KEY),
             key_to_pem(&membership.key).as_bytes(),
             Access::Private,
         )?;
-        self.disk.write(
-            &self.path(NODE_CERTIFICATE),
-            chain.as_bytes(),
-            Access::Public,
-        )?;
+        self.write_chain(&membership.certificate, issuer)?;
         self.keep_view(&membership.view)?;
         self.forget()
     }
@@ -176,7 +170,7 @@ impl IdentityFiles {
     /// Keeps a newer view.
     ///
     /// # Errors
-    /// When it cannot be written; then the older one stands.
+    /// When the file cannot be written. It keeps its old content then.
     pub fn keep_view(&self, view: &MemberView) -> io::Result<()> {
         self.disk.write(
             &self.path(MEMBER_VIEW),
@@ -188,44 +182,33 @@ impl IdentityFiles {
     /// Keeps a renewed certificate.
     ///
     /// # Errors
-    /// When it cannot be written; then the older one stands.
+    /// When the file cannot be written. It keeps its old content then.
     pub fn keep_certificate(&self, credentials: &Credentials) -> io::Result<()> {
-        let chain = certificate_to_pem(credentials.certificate())
-            + &certificate_to_pem(credentials.authority());
-        self.disk.write(
-            &self.path(NODE_CERTIFICATE),
-            chain.as_bytes(),
-            Access::Public,
-        )
+        self.write_chain(credentials.certificate(), credentials.authority())
+    }
+
+    fn write_chain(
+        &self,
+        own: &CertificateDer<'static>,
+        issuer: &CertificateDer<'static>,
+    ) -> io::Result<()> {
+        let chain = certificate_to_pem(own) + &certificate_to_pem(issuer);
+        let path = self.path(NODE_CERTIFICATE);
+        self.disk.write(&path, chain.as_bytes(), Access::Public)
     }
 
     /// Forgets an attempt; nothing happens when there is none.
     ///
     /// # Errors
-    /// When it is there and cannot be removed.
+    /// When the file exists and cannot be removed.
     pub fn forget(&self) -> io::Result<()> {
         self.disk.remove(&self.path(JOIN_ATTEMPT))
-    }
-
-    /// Removes all of it but the signing key, the view first, so that what is left of it is taken
-    /// for nothing; then the directory.
-    ///
-    /// # Errors
-    /// When a file cannot be removed, or something else is in the directory.
-    pub fn clear(&self) -> io::Result<()> {
-        if self.disk.find(&self.directory)? == runtime::Found::Nothing {
-            return Ok(());
-        }
-        for file in [MEMBER_VIEW, JOIN_ATTEMPT, NODE_KEY, NODE_CERTIFICATE] {
-            self.disk.remove(&self.path(file))?;
-        }
-        self.disk.remove_directory(&self.directory)
     }
 
     /// The node's identity. `None` when it is no member of a cluster.
     ///
     /// # Errors
-    /// When a file cannot be read, or is not what it should be.
+    /// When a file cannot be read, or is damaged.
     pub fn read(&self) -> io::Result<Option<KeptIdentity>> {
         let Some(view) = self.disk.read(&self.path(MEMBER_VIEW))? else {
             return Ok(None);
@@ -241,8 +224,8 @@ impl IdentityFiles {
         Ok(Some(KeptIdentity { credentials, view }))
     }
 
-    /// The parts of the identity that can be read. A damaged part is as good as a missing one: both
-    /// can often be made anew from the others.
+    /// The parts of the identity that can be read. A damaged part counts as missing. A missing part
+    /// can often be rebuilt from the others.
     ///
     /// # Errors
     /// When the disk cannot be read.
@@ -270,7 +253,7 @@ impl IdentityFiles {
     /// Keeps the cluster's signing key, as a node that may come to lead.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When a file cannot be written.
     pub fn keep_signer(&self, authority: &Authority) -> io::Result<()> {
         let certificate = certificate_to_pem(authority.certificate());
         self.disk.write(
@@ -288,7 +271,7 @@ impl IdentityFiles {
     /// The cluster's signing key, if it is here.
     ///
     /// # Errors
-    /// When a file cannot be read, or is not what it should be.
+    /// When a file cannot be read, or is damaged.
     pub fn signer(&self, cluster: ClusterId) -> io::Result<Option<Authority>> {
         if self.disk.read(&self.path(CA_KEY))?.is_none() {
             return Ok(None);
@@ -306,10 +289,10 @@ impl IdentityFiles {
     }
 
     /// Deletes the signing key: the node does not vote any more. This does not reach copies of the
-    /// file; the answer to a stolen key is another CA.
+    /// file; only a new CA helps against a stolen key.
     ///
     /// # Errors
-    /// When it is there and cannot be removed.
+    /// When the file exists and cannot be removed.
     pub fn forget_signer(&self) -> io::Result<()> {
         self.disk.remove(&self.path(CA_KEY))
     }

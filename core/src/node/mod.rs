@@ -56,8 +56,9 @@ use crate::raft::rpc_server::{MakeReport, PeerService};
 use crate::raft::stores::{StartError, Stores};
 use crate::runtime::BoxFuture;
 use crate::runtime::{self, Listener, Lock, Task};
-use crate::storage::data_dir::{Beginning, Directory, DirectoryError, Founding};
-use crate::storage::sqlite::Databases;
+use crate::state::StateError;
+use crate::storage::data_dir::{Beginning, Directory, DirectoryError};
+use crate::storage::sqlite::DatabaseError;
 use crate::tls::TlsError;
 use crate::tls::handshake::NodeTls;
 use crate::transport::{
@@ -69,6 +70,7 @@ use clients::etcd_backend::EtcdBackend;
 use clients::forwarding_slots::ForwardingSlots;
 use clients::node_metrics::NodeMetrics;
 use config::{ClientAccess, NodeConfig};
+use directory::first_start;
 use directory::identity::{self, StartingNode};
 use guards::raft_keeper::RaftKeeper;
 use members::access::AccessControl;
@@ -119,6 +121,21 @@ pub enum NodeError {
     /// The cluster does not take this node.
     #[error(transparent)]
     Join(#[from] JoinError),
+    /// During a restore or a recovery, the state rejected a command that every state accepts.
+    #[error("the state refused: {0}")]
+    Rejected(String),
+}
+
+impl From<StateError> for NodeError {
+    fn from(error: StateError) -> Self {
+        Self::Start(error.into())
+    }
+}
+
+impl From<DatabaseError> for NodeError {
+    fn from(error: DatabaseError) -> Self {
+        Self::Start(error.into())
+    }
 }
 
 /// A running node.
@@ -153,70 +170,43 @@ impl Node {
 
     async fn open(config: NodeConfig, beginning: Beginning) -> Result<Self, NodeError> {
         let directory = Directory::new(runtime::disk(), config.data_dir.clone());
-        let founding = match beginning {
-            Beginning::Usual => Some(Founding::Start),
-            Beginning::Bootstrap => Some(Founding::Bootstrap),
-            Beginning::Existing => None,
-        };
-        let inspected = directory.inspect(beginning);
-        let is_unfinished = matches!(inspected, Err(DirectoryError::Unfinished { .. }));
-        let found = match inspected {
-            Err(
-                DirectoryError::IdentityLost { .. }
-                | DirectoryError::HalfJoined { .. }
-                | DirectoryError::Unreadable { .. }
-                | DirectoryError::Unfinished { .. },
-            ) if identity::restore_record(&directory)? => match is_unfinished {
-                // The creation was complete but for its last step.
-                true => directory.inspect(Beginning::Existing)?,
-                false => directory.inspect(beginning)?,
-            },
-            Err(DirectoryError::Unfinished {
-                founding: begun, ..
-            }) if Some(begun) == founding && identity::may_begin_anew(&directory)? => None,
-            found => found?,
-        };
+        let found = identity::find_owner(&directory, beginning)?;
         match (check_clock(runtime::wall()), &found) {
             (Err(why), None) => return Err(NodeError::Clock(why)),
-            // Until then no other node accepts its certificate.
+            // No other node accepts this node's certificate until the clock is set.
             (Err(why), Some(_)) => tracing::warn!("{why}"),
             (Ok(()), _) => {}
         }
         let peer_listener = listen(&config.listen_peer).await?;
         let client_listener = listen(&config.listen_client).await?;
-        let founding = founding.filter(|_| found.is_none());
-        let lock = match founding {
-            Some(founding) => directory.begin(founding)?,
-            None => directory.enter()?,
+        let is_new = found.is_none();
+        let (lock, record) = match found {
+            Some(record) => (directory.enter()?, record),
+            None => first_start::create_cluster(&directory, beginning, &config)?,
         };
-        let origin = match found {
-            Some(record) => StartingNode::resume(&directory, record, &config)?,
-            None => StartingNode::found(&directory, &config)?,
-        };
+        let origin = StartingNode::load(&directory, record, &config)?;
         let identity = origin.record.identity;
         let addresses = AddressBook::new(&config.find_members);
         let view = SharedView::with_addresses(origin.view, addresses);
         let tls = NodeTls::new(origin.credentials, view)?;
         let timing = config.timing.fit_for(measure_sync(&directory).await);
         let peers = Arc::new(Peers::new(identity, tls, timing.election().1));
-        let place = Databases::new(config.data_dir.clone(), directory.disk().vfs());
-        let replica = Replica::new(place, peers, timing);
+        let replica = Replica::new(directory.databases(), peers, timing);
         let elects_from = origin.record.elects_from;
         replica.rollback_check().set_elects_from(elects_from);
-        // Opening the stores may take the last of the room, and no write is to be taken that would.
+        // Opening the stores may take the last free space, so the disk is checked before that.
         if directory
             .free_bytes()
             .is_ok_and(|free| free < config.min_free_bytes)
         {
             tracing::error!("the disk is nearly full: no writes are taken until there is room");
-            // None was set aside by a node that found its disk so.
+            // There is no reserve if the disk was already full in the last run.
             let _ = directory.release_reserve();
             replica.problem().set_full(true);
         }
-        if founding.is_some() {
+        if is_new {
             replica.start(Stores::New).await?;
-            replica.initialize().await?;
-            directory.write_identity(&origin.record)?;
+            replica.elect().await?;
         } else if origin.record.holds_log {
             replica.start(Stores::Existing).await?;
         }
@@ -250,7 +240,7 @@ impl Node {
             _lock: lock,
         };
         node.serve_peers(peer_listener);
-        // Mostly all of them answer at once, and the node is ready when this returns.
+        // The other voters usually respond at once, so the node is ready when this returns.
         let keeper = RaftKeeper {
             replica: Arc::clone(node.handle.replica()),
             record: Arc::clone(&node.handle.context.record),

@@ -20,7 +20,7 @@ use super::log::Log;
 use crate::proto::store::Command;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
-use crate::state::{StateError, frees_space};
+use crate::state::{State, StateError, frees_space};
 use crate::storage::free_pages::Shrink;
 
 /// Free space that deletions may not use, because the log and its write-ahead log need it.
@@ -96,18 +96,15 @@ pub struct Defragmenter {
 }
 
 impl Defragmenter {
-    /// Does one step, which takes at most `budget` bytes of the free disk.
+    /// Does one step, which takes a few MiB of the free disk.
     ///
     /// # Errors
     /// When a database cannot be written.
-    pub async fn step(&self, budget: u64) -> io::Result<Shrink> {
-        let room = || {
-            let free = runtime::disk().free_bytes(&self.directory)?;
-            io::Result::Ok(free.saturating_sub(KEPT_BYTES).min(budget))
-        };
-        self.log.give_back(room()?.min(LOG_REWRITE_BYTES)).await?;
-        let room = room()?;
-        let shrunk = self.state.run(move |state| state.give_back(room));
+    pub async fn step(&self) -> io::Result<Shrink> {
+        let free = runtime::disk().free_bytes(&self.directory)?;
+        let room = free.saturating_sub(KEPT_BYTES).min(LOG_REWRITE_BYTES);
+        self.log.give_back(room).await?;
+        let shrunk = self.state.run(State::give_back);
         shrunk
             .await
             .map_err(|error: StateError| io::Error::other(error))
@@ -116,20 +113,12 @@ impl Defragmenter {
     /// Runs steps until the files are small.
     ///
     /// # Errors
-    /// When a database cannot be written, or a rewrite needs more room than there is.
+    /// When a database cannot be written.
     pub async fn run(&self) -> io::Result<()> {
-        loop {
-            match self.step(u64::MAX).await? {
-                Shrink::Done => return Ok(()),
-                // Writes that are waiting go first.
-                Shrink::More => runtime::sleep(Duration::from_millis(1)).await,
-                Shrink::NeedsRoom(bytes) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::StorageFull,
-                        format!("writing the database anew needs {bytes} bytes of disk"),
-                    ));
-                }
-            }
+        while self.step().await? == Shrink::More {
+            // Writes that are waiting go first.
+            runtime::sleep(Duration::from_millis(1)).await;
         }
+        Ok(())
     }
 }

@@ -17,7 +17,7 @@ use super::types::{self, Entry, LogId, Payload, Vote};
 use crate::ids::NodeId;
 use crate::proto::store;
 use crate::storage::file_names::LOG_DATABASE;
-use crate::storage::free_pages::give_back;
+use crate::storage::free_pages::rewrite;
 use crate::storage::sqlite::{
     Checkpointer, DatabaseConnection, DatabaseError, Databases, Layout, OpenMode, Synchronous,
 };
@@ -26,8 +26,7 @@ use crate::storage::sqlite::{
 pub const LAYOUT: Layout = Layout {
     file: LOG_DATABASE,
     application_id: 0x5152_4c47,
-    formats: &[
-        "
+    tables: "
         CREATE TABLE entry (
             idx INTEGER PRIMARY KEY,
             term INTEGER NOT NULL,
@@ -35,19 +34,19 @@ pub const LAYOUT: Layout = Layout {
             command BLOB,
             membership BLOB
         );
-        CREATE TABLE fact (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
+        CREATE TABLE fact (
+            name TEXT PRIMARY KEY,
+            value BLOB NOT NULL,
+            checksum INTEGER NOT NULL
+        ) WITHOUT ROWID;
         CREATE TABLE mark (
             node INTEGER PRIMARY KEY,
             term INTEGER NOT NULL,
             last_term INTEGER NOT NULL,
-            last_index INTEGER NOT NULL
+            last_index INTEGER NOT NULL,
+            checksum INTEGER NOT NULL
         )
     ",
-        "
-        ALTER TABLE fact ADD COLUMN checksum INTEGER;
-        ALTER TABLE mark ADD COLUMN checksum INTEGER;
-    ",
-    ],
     // Three entries with an object of 1 KiB fit one page. A page of 2 KiB would hold one entry and
     // stay half empty.
     page_bytes: 4096,
@@ -214,11 +213,11 @@ impl Journal {
                 };
                 Ok((node, position, row.get(4)?))
             })?;
-            rows.collect::<rusqlite::Result<Vec<(NodeId, PeerPosition, Option<u32>)>>>()
+            rows.collect::<rusqlite::Result<Vec<(NodeId, PeerPosition, u32)>>>()
         };
         let rows = read().map_err(|error| self.sql(error))?;
         let checked = rows.into_iter().map(|(node, position, stored)| {
-            if stored.is_some_and(|stored| stored != checksum_of_position(node, &position)) {
+            if stored != checksum_of_position(node, &position) {
                 return Err(self.corrupt(format!(
                     "the last position of node {node} fails its checksum"
                 )));
@@ -238,11 +237,10 @@ impl Journal {
             )
             .optional()
             .map_err(|error| self.sql(error))?;
-        let Some((value, stored)): Option<(Vec<u8>, Option<u32>)> = found else {
+        let Some((value, stored)): Option<(Vec<u8>, u32)> = found else {
             return Ok(None);
         };
-        // An older program wrote none.
-        if stored.is_some_and(|stored| stored != checksum_of_fact(name, &value)) {
+        if stored != checksum_of_fact(name, &value) {
             return Err(self.corrupt(format!("the {name} fails its checksum")));
         }
         Ok(Some(value))
@@ -278,7 +276,7 @@ impl Journal {
         })?;
         for step in steps {
             if let Step::GiveBack(room) = step {
-                match give_back(&self.connection, &LAYOUT, *room) {
+                match rewrite(&self.connection, *room) {
                     // The free pages stay in the file.
                     Ok(_) | Err(DatabaseError::Full { .. }) => {}
                     Err(error) => return Err(error),

@@ -4,13 +4,10 @@
 //! instance ends, the replica keeps the reason for `status`, serves reads from the stored state,
 //! and opens everything anew once the disk can be written again.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-
-use openraft::EmptyNode;
 
 use super::config::{FittedTiming, Timing};
 use super::deferred_commit::DeferredCommit;
@@ -599,21 +596,14 @@ impl Replica {
         stalled.unwrap_or_default()
     }
 
-    /// Makes this node the one voter of a new cluster. The log entry that says so is on the disk
-    /// when this returns.
+    /// Begins an election without waiting for a timeout, on the only voter of a new cluster.
     ///
     /// # Errors
-    /// When Raft refuses, for instance because it is initialised already, or the log cannot be
-    /// written.
-    pub async fn initialize(&self) -> Result<(), StartError> {
+    /// When Raft does not run.
+    pub async fn elect(&self) -> Result<(), StartError> {
         let raft = self.raft();
         let raft = raft.ok_or_else(|| StartError::raft("it does not run"))?;
-        let only = BTreeMap::from([(self.peers.identity().node, EmptyNode {})]);
-        raft.initialize(only).await.map_err(StartError::raft)?;
-        match self.instance.with(|instance| instance.log.clone()) {
-            Some(log) => log.wait_durable(0).await.map_err(StartError::raft),
-            None => Err(StartError::raft("it has ended")),
-        }
+        raft.trigger().elect(false).await.map_err(StartError::raft)
     }
 
     /// Begins to receive a snapshot. There is room for one at a time.

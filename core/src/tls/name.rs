@@ -29,9 +29,6 @@ pub struct PeerIdentity {
     pub key: PublicKey,
 }
 
-/// The end of a URI without the right to vote. Older certificates lack this part and mean the same.
-const NO_VOTE: &str = "&votes=00000000000000000000";
-
 impl PeerIdentity {
     /// Reads a node's certificate without verifying it.
     pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
@@ -69,7 +66,7 @@ fn parse_uri(uri: &str, key: PublicKey) -> Option<PeerIdentity> {
     let (cluster, rest) = uri.strip_prefix("quorate://")?.split_once('/')?;
     let (node, rest) = rest.split_once("?admitted=")?;
     let (admitted, rest) = rest.split_once("&epoch=")?;
-    let (epoch, votes) = rest.split_once("&votes=").unwrap_or((rest, "0"));
+    let (epoch, votes) = rest.split_once("&votes=")?;
     let identity = PeerIdentity {
         cluster: ClusterId(u64::from_str_radix(cluster, 16).ok()?),
         epoch: Epoch(epoch.parse().ok()?),
@@ -79,8 +76,7 @@ fn parse_uri(uri: &str, key: PublicKey) -> Option<PeerIdentity> {
         key,
     };
     // Each identity has one valid spelling.
-    let written = identity.uri();
-    (written == uri || written.strip_suffix(NO_VOTE) == Some(uri)).then_some(identity)
+    (identity.uri() == uri).then_some(identity)
 }
 
 /// The URI of a client of the etcd API. The operator chose `name`.
@@ -224,14 +220,9 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_before_votes_were_named_gives_no_vote() {
-        let identity = PeerIdentity {
-            votes: LogIndex(0),
-            ..identity(1, 0xab, 3, 4)
-        };
-        let old = "quorate://0000000000000001/00000000000000ab?admitted=00000000000000000003&epoch=0000000004";
-        assert_eq!(parse_uri(old, identity.key), Some(identity));
-        assert_eq!(identity.uri(), format!("{old}{NO_VOTE}"));
+    fn a_certificate_that_says_nothing_of_votes_names_no_node() {
+        let uri = "quorate://0000000000000001/00000000000000ab?admitted=00000000000000000003&epoch=0000000004";
+        assert_eq!(parse_uri(uri, PublicKey([1; 32])), None);
     }
 
     #[test]

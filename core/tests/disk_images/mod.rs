@@ -13,6 +13,8 @@ use quorate::runtime::{self, Access, Disk, Entered, File, Found, Lock, Open, Wal
 thread_local! {
     /// A wrong time that overrides the wall clock on this thread.
     static CLOCK: Cell<Option<WallTime>> = const { Cell::new(None) };
+    /// A number of free bytes that overrides that of the disk on this thread.
+    static FREE_BYTES: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// The copies of one directory.
@@ -146,13 +148,8 @@ impl Disk for ImagingDisk {
         StdDisk.create_directory(directory)
     }
 
-    fn create_directory_with(
-        &self,
-        directory: &Path,
-        file: &str,
-        content: &[u8],
-    ) -> io::Result<()> {
-        StdDisk.create_directory_with(directory, file, content)
+    fn create_directory_with(&self, directory: &Path, inner: &str) -> io::Result<()> {
+        StdDisk.create_directory_with(directory, inner)
     }
 
     fn remove_directory(&self, directory: &Path) -> io::Result<()> {
@@ -161,7 +158,9 @@ impl Disk for ImagingDisk {
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        StdDisk.free_bytes(directory)
+        FREE_BYTES
+            .get()
+            .map_or_else(|| StdDisk.free_bytes(directory), Ok)
     }
 
     fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {
@@ -190,5 +189,13 @@ pub(crate) fn at_time<T>(time: WallTime, body: impl FnOnce() -> T) -> T {
     CLOCK.set(Some(time));
     let result = with_disk(body);
     CLOCK.set(None);
+    result
+}
+
+/// Shows `body` a disk with this many free bytes.
+pub(crate) fn with_free_bytes<T>(bytes: u64, body: impl FnOnce() -> T) -> T {
+    FREE_BYTES.set(Some(bytes));
+    let result = with_disk(body);
+    FREE_BYTES.set(None);
     result
 }

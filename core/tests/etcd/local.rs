@@ -269,7 +269,7 @@ impl Backend for Local {
 
     async fn defragment(&self) -> Result<(), EtcdError> {
         let mut state = self.state.lock().unwrap();
-        while state.give_back(0).unwrap() == Shrink::More {}
+        while state.give_back().unwrap() == Shrink::More {}
         Ok(())
     }
 

@@ -120,7 +120,7 @@ async fn the_same_line_again_goes_on_and_a_removed_node_begins_anew() {
     let first = join_wiping(&directory, &once).await.unwrap();
     let again = join_wiping(&directory, &once).await.unwrap();
     assert_eq!((first, members(&member)), (again, 2));
-    // The directory after a crash just before `identity.json` was written.
+    // A member that has lost `identity.json` is still that member.
     std::fs::remove_file(directory.join("identity.json")).unwrap();
     assert_eq!(join_wiping(&directory, &once).await.unwrap(), first);
 

@@ -13,8 +13,8 @@ pub(crate) enum Exit {
     /// The arguments, the environment or the configuration file are invalid. clap uses the same
     /// code.
     Usage = 2,
-    /// The data directory is unusable: empty, foreign, damaged, written by a newer version, or
-    /// without its log.
+    /// The data directory is unusable: empty, foreign, damaged, of another format, or without its
+    /// log.
     DataDirectory = 3,
     /// No node responds at the given addresses. Trying again later may help.
     Unreachable = 4,

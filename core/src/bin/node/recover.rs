@@ -4,14 +4,15 @@ use crate::admin::commands::{Target, span};
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 use clap::Args;
+use quorate::node::NodeError;
 use quorate::node::recover::{
     Extent, Heard, OtherMember, RecoverError, StoppedNode, Survivor, judge,
 };
 use quorate::runtime;
 use quorate::storage::data_dir::Directory;
-use quorate::storage::file_names::RECOVERY;
+use quorate::storage::staging::before_recovery;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// The long help of `quorate recover`.
@@ -23,8 +24,8 @@ goes, asks the other members that still run, and says whether it would recover. 
 survivor. Recover the one with the highest term and index, pass what the others printed with \
 --other, and name the members whose data are lost for good with --lost.
 
-With --yes the command keeps a copy of the directory. Then it starts a new epoch of the cluster \
-with this node as the only member. It adds a random number above \
+With --yes the command starts a new epoch of the cluster with this node as the only member. It \
+needs free disk space for a second state, and keeps the old files in a subdirectory. It adds a random number above \
 1,000,000,000 to the revision and compacts everything before, so that watchers list again. It prints the line with which the others come back, when their data \
 directories have been moved aside.
 
@@ -78,18 +79,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         let others = arguments.other.iter();
         let others: Vec<_> = others.map(|other| (other.name.clone(), other.extent)).collect();
         judge(stopped.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
+        stopped.check_room().map_err(refusal)?;
         if !arguments.yes {
             say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
             say!("Nothing was changed. To recover with this copy, run the same command with --yes.");
             return Ok(());
         }
-        if data_dir.join(RECOVERY).exists() {
-            say!("\nAn earlier recovery was interrupted. The copy that it made is still the whole one.");
-        } else {
-            let kept = keep_copy(data_dir).context(Exit::DataDirectory, "keeping a copy")?;
-            say!("\nA copy of the old directory is in {}.", kept.display());
-        }
         let recovered = stopped.recover().map_err(refusal)?;
+        let kept = before_recovery(data_dir, recovered.epoch);
+        say!("\nThe old files are in {}.", kept.display());
         say!(
             "This node is the only member of epoch {}; the revision is {}.",
             recovered.epoch, recovered.revision
@@ -126,9 +124,9 @@ fn show(survivor: &Survivor, heard: &[Heard], given: &[Other], data_dir: &Path) 
         &here,
     );
     for OtherMember { node, name, .. } in &survivor.others {
-        let answer = heard.iter().find(|heard| heard.node == *node);
+        let response = heard.iter().find(|heard| heard.node == *node);
         let told = given.iter().find(|given| given.name == *name);
-        match (answer.map(|heard| heard.extent), told) {
+        match (response.map(|heard| heard.extent), told) {
             (Some(Some(extent)), _) => row(
                 name,
                 &extent.term.to_string(),
@@ -176,29 +174,6 @@ fn ago(span: Duration) -> String {
     }
 }
 
-/// Copies the files of the data directory to a new directory beside it.
-fn keep_copy(data_dir: &Path) -> std::io::Result<PathBuf> {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let stamp = now.unwrap_or_default().as_secs();
-    // The path "." has no name, and a copy beside it would end up inside it.
-    let data_dir = fs::canonicalize(data_dir)?;
-    let mut name = data_dir.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".before-recovery-{stamp}"));
-    let copy = data_dir.with_file_name(name);
-    std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700).create(&copy)?;
-    for entry in fs::read_dir(&data_dir)? {
-        let entry = entry?;
-        let space = entry.file_name() == "reserve";
-        if entry.file_type()?.is_file() && !space {
-            let to = copy.join(entry.file_name());
-            fs::copy(entry.path(), &to)?;
-            fs::File::open(&to)?.sync_all()?;
-        }
-    }
-    fs::File::open(&copy)?.sync_all()?;
-    Ok(copy)
-}
-
 fn other(typed: &str) -> Result<Other, String> {
     let parsed = || {
         let (name, rest) = typed.rsplit_once('=')?;
@@ -230,11 +205,12 @@ fn refusal(error: RecoverError) -> Failure {
         | RecoverError::Nameless(_)
         | RecoverError::Alive { .. }
         | RecoverError::CannotReturn { .. } => Exit::Refused,
+        RecoverError::Node(NodeError::Rejected(_)) => Exit::Failed,
         RecoverError::Node(_)
+        | RecoverError::NoRoom { .. }
         | RecoverError::NoData(_)
         | RecoverError::NoCluster { .. }
         | RecoverError::Hole { .. } => Exit::DataDirectory,
-        RecoverError::State(_) => Exit::Failed,
     };
     Failure::new(exit, error.to_string())
 }
@@ -256,23 +232,6 @@ mod tests {
             "", "b", "b=7", "=7:12", "b=x:1", "b=1:-1", "b=7:12@", "b=7:12@5",
         ] {
             assert!(other(typed).is_err(), "{typed}");
-        }
-    }
-
-    #[test]
-    fn the_copy_lies_beside_the_directory_however_it_was_named() {
-        let parent = tempfile::tempdir().unwrap();
-        let data = parent.path().join("data");
-        fs::create_dir_all(data.join("inner")).unwrap();
-        fs::write(data.join("log.db"), "log").unwrap();
-        for named in [data.clone(), data.join("."), data.join("inner/..")] {
-            let copy = keep_copy(&named).unwrap();
-            assert_eq!(
-                copy.parent(),
-                Some(parent.path().canonicalize().unwrap().as_path())
-            );
-            assert_eq!(fs::read(copy.join("log.db")).unwrap(), b"log");
-            fs::remove_dir_all(copy).unwrap();
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::start::ConfigFile;
 use clap::Args;
 use quorate::bbolt::FileError;
 use quorate::etcd_file::{Import, ImportError, Sealing, Summary};
+use quorate::node::NodeError;
 use quorate::node::restore::{RestoreError, restore};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -57,10 +58,10 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let restored = restore(&config.node, &mut import);
     let restored = restored.map_err(|error| match &error {
         RestoreError::File(error) => unusable(error),
-        RestoreError::Inhabited { .. } | RestoreError::Complete { .. } | RestoreError::Node(_) => {
+        RestoreError::Node(NodeError::Rejected(_)) => Failure::new(Exit::Failed, error.to_string()),
+        RestoreError::Inhabited { .. } | RestoreError::Node(_) => {
             Failure::new(Exit::DataDirectory, error.to_string())
         }
-        RestoreError::State(_) => Failure::new(Exit::Failed, error.to_string()),
     })?;
     say!(
         "Restored {} keys and {} leases from revision {}. The new cluster begins at revision {}.",

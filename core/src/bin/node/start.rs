@@ -240,7 +240,7 @@ where
             }
         };
         if gone {
-            // The client that asked this node to leave still waits for the answer.
+            // The client that asked this node to leave still waits for the response.
             tokio::time::sleep(FAREWELL).await;
         }
         node.stop().await;
@@ -288,6 +288,7 @@ fn refusal(error: &NodeError) -> Failure {
         NodeError::Start(StartError::Raft(_))
         | NodeError::Tls(_)
         | NodeError::Unasked
+        | NodeError::Rejected(_)
         | NodeError::Clock(_) => Exit::Failed,
         NodeError::Directory(_)
         | NodeError::Start(_)

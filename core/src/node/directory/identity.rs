@@ -1,4 +1,4 @@
-//! Loads a node's identity from its directory, or creates it for a new cluster.
+//! Loads a node's identity from its directory, and replaces lost parts.
 //!
 //! The files of an identity can be lost while the databases are intact, for instance when a disk is
 //! repaired. Most of them can be made anew:
@@ -28,13 +28,13 @@ use crate::node::discovery::known_members::view_of;
 use crate::proto::store;
 use crate::raft::journal::{self, Journal};
 use crate::raft::stores::StartError;
-use crate::runtime::{self, Found};
+use crate::runtime;
 use crate::state::{self, FEATURE_LEVEL, Reader, Roster, State};
-use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord};
+use crate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use crate::storage::file_names::{
-    JOIN_ATTEMPT, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
+    LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
 };
-use crate::storage::sqlite::{Databases, OpenMode};
+use crate::storage::sqlite::OpenMode;
 use crate::tls::config::Credentials;
 use crate::tls::peer::stored_hash;
 use crate::tls::{Authority, NodeSubject, PeerIdentity, name};
@@ -50,54 +50,16 @@ pub(crate) struct StartingNode {
 }
 
 impl StartingNode {
-    /// Creates the first node of a new cluster. The file that names the directory's owner is
-    /// written later, when everything else is there.
-    ///
-    /// # Errors
-    /// When a key, a certificate or a file cannot be made.
-    pub(crate) fn found(directory: &Directory, config: &NodeConfig) -> Result<Self, NodeError> {
-        let (cluster, epoch) = (ClusterId(new_id()), Epoch(1));
-        let member = first_member(NodeId(new_id()), config);
-        let founded = bootstrap::found(cluster, epoch, member)?;
-        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
-        let kept = files
-            .keep_signer(&founded.authority)
-            .and_then(|()| files.store(&founded.membership));
-        kept.map_err(|error| directory.io(error))?;
-        let credentials = Credentials::new(
-            founded.membership.key,
-            founded.membership.certificate,
-            founded.authority.certificate().clone(),
-        )?;
-        let identity = Identity {
-            cluster,
-            epoch,
-            node: founded.membership.node,
-        };
-        Ok(Self {
-            record: NodeRecord {
-                identity,
-                name: config.name.clone(),
-                holds_log: true,
-                elects_from: LogIndex(0),
-                outdated: false,
-            },
-            credentials,
-            view: founded.membership.view,
-            authority: Some(founded.authority),
-        })
-    }
-
     /// Loads the node that owns a directory, and makes lost files anew where that is possible.
     ///
     /// # Errors
     /// When a part of its identity is lost for good.
-    pub(crate) fn resume(
+    pub(crate) fn load(
         directory: &Directory,
         record: NodeRecord,
         config: &NodeConfig,
     ) -> Result<Self, NodeError> {
-        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
+        let files = IdentityFiles::of(directory);
         let parts = files.parts().map_err(|error| directory.io(error))?;
         let lost = |file: &str| DirectoryError::Unreadable {
             file: directory.path().join(file).display().to_string(),
@@ -154,101 +116,72 @@ fn restored(
     Ok(())
 }
 
-/// Writes `identity.json` again when it is lost. The node's certificate names the node and its
-/// cluster. Returns `false` when something else is missing too.
-///
-/// The file is written last, so it may also be missing because a start or a join was interrupted.
-/// If the log has no entry, it was the first start of a cluster, and nothing can be continued. A
-/// join continues with the same line.
+/// The node that owns the directory; `None` when a new cluster may be created. Writes
+/// `identity.json` again if it is lost.
 ///
 /// # Errors
-/// When another process uses the directory, or a file cannot be read or written.
-pub(crate) fn restore_record(directory: &Directory) -> Result<bool, NodeError> {
-    let has = |file| {
-        let found = directory.disk().find(&directory.path().join(file));
-        matches!(found, Ok(Found::File))
-    };
-    let holds_log = has(LOG_DATABASE);
-    let is_new = directory.is_unfinished()?;
-    // Only a spare has no log, and none creates a cluster.
-    if is_new && !holds_log {
-        return Ok(false);
-    }
-    let joining = directory.disk().find(&directory.joining());
-    if holds_log != has(STATE_DATABASE)
-        || has(JOIN_ATTEMPT)
-        || !matches!(joining, Ok(Found::Nothing))
-    {
-        return Ok(false);
-    }
+/// When a start is not allowed.
+pub(crate) fn find_owner(
+    directory: &Directory,
+    beginning: Beginning,
+) -> Result<Option<NodeRecord>, NodeError> {
+    Ok(match directory.inspect(beginning) {
+        Err(
+            DirectoryError::IdentityLost { .. }
+            | DirectoryError::NoData { .. }
+            | DirectoryError::Unreadable { .. },
+        ) if restore_record(directory)? => directory.inspect(beginning)?,
+        found => found?,
+    })
+}
+
+/// Writes `identity.json` from the node's certificate and the member view. Returns `false` when
+/// other files are lost too.
+fn restore_record(directory: &Directory) -> Result<bool, NodeError> {
     let _lock = directory.enter()?;
-    let files = IdentityFiles::new(directory.shared_disk(), directory.path());
-    let parts = files.parts().map_err(|error| directory.io(error))?;
-    let (Some(found), Some(view)) = (certified(&parts), parts.view) else {
-        return Ok(false);
-    };
-    let Some(row) = view.members.get(&found.node) else {
-        return Ok(false);
-    };
-    let mode = match is_new {
-        true => OpenMode::CreateIfMissing,
-        false => OpenMode::MustExist,
-    };
-    if holds_log && !has_entries(directory, mode)? {
+    let holds_log = directory.has(LOG_DATABASE)?;
+    if holds_log != directory.has(STATE_DATABASE)? {
         return Ok(false);
     }
-    let record = NodeRecord {
-        identity: Identity {
-            cluster: found.cluster,
-            epoch: found.epoch,
-            node: found.node,
-        },
-        name: row.name.clone(),
-        holds_log,
-        elects_from: match is_new {
-            true => LogIndex(0),
-            // It may have begun with an empty log since.
-            false => view.index,
-        },
-        outdated: false,
+    let parts = IdentityFiles::of(directory).parts();
+    let parts = parts.map_err(|error| directory.io(error))?;
+    let (Some(own), Some(view)) = (certified(&parts), parts.view) else {
+        return Ok(false);
     };
-    directory.write_identity(&record)?;
-    if is_new {
-        tracing::warn!("the interrupted creation of this cluster was completed");
-    } else {
-        tracing::warn!("identity.json was missing or damaged, and was made anew");
+    let Some(row) = view.members.get(&own.node) else {
+        return Ok(false);
+    };
+    if holds_log && !has_entries(directory)? {
+        return Ok(false);
     }
+    directory.write_identity(&NodeRecord {
+        // The node may have begun with an empty log as late as this view.
+        elects_from: view.index,
+        ..NodeRecord::new(identity_of(&own), &row.name, holds_log)
+    })?;
+    tracing::warn!("identity.json was missing or damaged, and was made anew");
     Ok(true)
 }
 
-/// Whether the creation of a cluster was interrupted here so early that nothing is lost if it
-/// begins anew. If the log has entries, the node may have served clients: the disk has lost the
-/// write that ended the creation.
-///
-/// # Errors
-/// When another process uses the directory, or the log cannot be read.
-pub(crate) fn may_begin_anew(directory: &Directory) -> Result<bool, NodeError> {
-    if !directory.is_unfinished()? {
-        return Ok(false);
+/// The ids that a node's certificate names.
+pub(super) fn identity_of(certified: &PeerIdentity) -> Identity {
+    Identity {
+        cluster: certified.cluster,
+        epoch: certified.epoch,
+        node: certified.node,
     }
-    let log = directory.disk().find(&directory.path().join(LOG_DATABASE));
-    if log.map_err(|error| directory.io(error))? == Found::Nothing {
-        return Ok(true);
-    }
-    let _lock = directory.enter()?;
-    Ok(!has_entries(directory, OpenMode::CreateIfMissing)?)
 }
 
-fn has_entries(directory: &Directory, mode: OpenMode) -> Result<bool, StartError> {
-    let place = Databases::new(directory.path(), directory.disk().vfs());
-    place.rewrite_wal(directory.disk(), &journal::LAYOUT)?;
-    let (_journal, contents) = Journal::open(&place, mode)?;
+fn has_entries(directory: &Directory) -> Result<bool, StartError> {
+    let databases = directory.databases();
+    databases.rewrite_wal(directory.disk(), &journal::LAYOUT)?;
+    let (_journal, contents) = Journal::open(&databases, OpenMode::MustExist)?;
     Ok(contents.last.is_some())
 }
 
-/// Reads what the state says of the cluster; `None` on a spare. If a loss of power has put the
-/// state back behind the entry that gave this node its log, the log adds the entries up to there.
-/// They are committed.
+/// Reads the cluster's tables from the state; `None` on a spare. After a power loss the state may
+/// end before the entry that gave this node its log. The entries up to that one are committed, so
+/// they are taken from the log.
 ///
 /// # Errors
 /// When the state cannot be opened.
@@ -260,7 +193,7 @@ fn read_roster(
     if !record.holds_log {
         return Ok(None);
     }
-    let place = Databases::new(directory.path(), directory.disk().vfs());
+    let place = directory.databases();
     place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
     // Held open, as readers need a writer beside them.
     let mut state = State::open(&place, OpenMode::MustExist)?;
@@ -277,7 +210,7 @@ fn read_roster(
     }
 }
 
-/// Who the node's certificate says that it is.
+/// The identity in the node's certificate.
 fn certified(parts: &IdentityParts) -> Option<PeerIdentity> {
     let [own, _] = parts.certificates.as_ref()?;
     PeerIdentity::from_certificate(own).ok()
@@ -302,7 +235,7 @@ fn first_view(
 }
 
 /// The row of the node that creates a cluster, without its key.
-fn first_member(node: NodeId, config: &NodeConfig) -> store::Member {
+pub(super) fn first_member(node: NodeId, config: &NodeConfig) -> store::Member {
     store::Member {
         id: node.0,
         role: store::Role::Voter.into(),
@@ -344,21 +277,16 @@ pub(crate) fn record_from_state(
         let mut holders = holders.filter(is_named);
         holders.next().filter(|_| holders.next().is_none())
     })?;
-    Some(NodeRecord {
-        identity: Identity {
-            cluster: ClusterId(cluster.cluster_id),
-            epoch: Epoch(cluster.epoch),
-            node: NodeId(own.id),
-        },
-        name: own.name.clone(),
-        holds_log: true,
-        elects_from: LogIndex(0),
-        outdated: false,
-    })
+    let identity = Identity {
+        cluster: ClusterId(cluster.cluster_id),
+        epoch: Epoch(cluster.epoch),
+        node: NodeId(own.id),
+    };
+    Some(NodeRecord::new(identity, &own.name, true))
 }
 
-/// The CA whose signing key is here. Its certificate may be lost, and is then among those that are
-/// trusted.
+/// The CA whose signing key is here. If `ca.crt` is lost, the certificate comes from the trusted
+/// CAs of the view.
 pub(crate) fn find_authority(parts: &IdentityParts, view: &MemberView) -> Option<Authority> {
     let key = parts.signing_key.as_ref()?;
     let is_its = |certificate: &&CertificateDer<'static>| {
@@ -369,8 +297,8 @@ pub(crate) fn find_authority(parts: &IdentityParts, view: &MemberView) -> Option
     Authority::open(view.cluster, key.clone(), certificate?.clone()).ok()
 }
 
-/// The node's key and certificate, and whether the certificate is new. A lost one is signed again
-/// for the key with which the node was admitted. `None` when that is impossible.
+/// The node's key and certificate, and whether the certificate is new. A lost certificate is
+/// signed again for the key with which the node was admitted. `None` when that is impossible.
 pub(crate) fn credentials(
     record: &NodeRecord,
     parts: &IdentityParts,

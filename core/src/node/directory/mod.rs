@@ -1,21 +1,24 @@
 //! The ways in which a data directory gets its content: first start, join, recovery and restore.
 //!
+//! Each of them builds its files in a [staging directory](crate::storage::staging), which replaces
+//! the old content as a whole. So none has a crash protocol of its own.
+//!
 //! | file | what it holds |
 //! |---|---|
-//! | `identity.rs` | loads the node's identity from its directory, or creates it for a new cluster |
-//! | `node_record.rs` | `identity.json` of a running node |
-//! | `join.rs` | [`join()`](super::join()): makes a directory the home of a new member |
-//! | `join_staging.rs` | where a join writes while the directory still holds another node's data |
-//! | `recover.rs` | a survivor of a lost quorum goes on alone |
-//! | `next_epoch.rs` | the commands that begin the cluster's next epoch |
-//! | `surviving_log.rs` | the log of a survivor, as far as it can be read |
+//! | `first_start.rs` | creates a cluster with an empty keyspace |
+//! | `restore.rs` | creates a cluster with the keyspace of a snapshot file |
+//! | `join.rs` | [`join()`](super::join()): gives a directory the identity of a new member |
+//! | `recover.rs` | a survivor of a lost quorum continues alone |
 //! | `survivor.rs` | decides whether a survivor may do so |
-//! | `restore.rs` | a new cluster begins with the keyspace of a snapshot file |
-//! | `own_entries.rs` | writes log entries without Raft, for these two |
+//! | `surviving_log.rs` | the log of a survivor, as far as it can be read |
+//! | `next_epoch.rs` | the commands that begin the cluster's next epoch |
+//! | `own_entries.rs` | writes a new log without Raft |
+//! | `identity.rs` | loads the node's identity from its directory, and replaces lost parts |
+//! | `node_record.rs` | `identity.json` of a running node |
 
+pub(super) mod first_start;
 pub(super) mod identity;
 pub(super) mod join;
-pub(super) mod join_staging;
 pub(super) mod next_epoch;
 pub(super) mod node_record;
 pub(super) mod own_entries;

@@ -37,7 +37,7 @@ impl RecordFile {
         self.record().elects_from
     }
 
-    /// Writes down whether this node has a log and a state.
+    /// Records whether this node has a log and a state.
     ///
     /// # Errors
     /// When the file cannot be written. The old record stays in force then.
@@ -45,7 +45,7 @@ impl RecordFile {
         self.write(|record| record.holds_log = holds_log)
     }
 
-    /// Writes down that this node has a new log, and that it stands for no election before that log
+    /// Records that this node has a new log, and that it stands for no election before that log
     /// reaches `index`.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl RecordFile {
         })
     }
 
-    /// Writes down that the data here are older than what other members count on, and returns the
+    /// Records that the data here are older than what other members count on, and returns the
     /// error with which every start is refused from now on. If the file cannot be written, the next
     /// start has to find it out again.
     pub(crate) fn write_outdated(&self) -> DirectoryError {

@@ -1,65 +1,44 @@
-//! Writes log entries without Raft, for a node that is the only member of its cluster.
+//! Writes a new log without Raft, for a node that is the only member of its cluster.
 
 use std::collections::BTreeSet;
 
 use prost::Message as _;
 
 use crate::ids::NodeId;
+use crate::node::NodeError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, Caller, Command};
 use crate::raft::convert;
 use crate::raft::journal::{Journal, Piggyback, Step};
-use crate::raft::stores::StartError;
 use crate::raft::types::{self, Entry, Payload, Vote};
-use crate::state::{Durability, ROOT, Rejection, Response, State, StateError, command};
-use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
+use crate::state::{Durability, ROOT, Response, State, command};
+use crate::storage::sqlite::{Databases, OpenMode};
 
-/// Why the entries were not written.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnEntryError {
-    /// The log or the state cannot be written.
-    #[error(transparent)]
-    Stores(#[from] StartError),
-    /// The state rejected a command.
-    #[error("the state refused: {0}")]
-    Refused(Rejection),
+/// Writes the entry with which Raft begins a log. It makes `me` the only voter.
+pub(super) fn write_first(databases: &Databases, me: NodeId) -> Result<(), NodeError> {
+    let first = Entry {
+        log_id: types::log_id(0, 0),
+        payload: Payload {
+            command: None,
+            membership: Some(types::membership(vec![[me].into()], BTreeSet::new())),
+        },
+    };
+    write_log(databases, &[Step::Append(vec![first])])
 }
 
-impl From<StateError> for OwnEntryError {
-    fn from(error: StateError) -> Self {
-        Self::Stores(error.into())
-    }
-}
-
-impl From<DatabaseError> for OwnEntryError {
-    fn from(error: DatabaseError) -> Self {
-        Self::Stores(error.into())
-    }
-}
-
-/// Writes the commands behind the last applied entry, in a term of their own, and applies them. The
-/// first one also makes `me` the only voter.
-pub(crate) fn write(
-    place: &Databases,
-    log: OpenMode,
+/// Applies `commands` to `state` in a new term, and writes a log that holds only them. The first
+/// entry also makes `me` the only voter. The earlier entries count as purged, so a node that joins
+/// gets a snapshot.
+pub(super) fn write(
+    databases: &Databases,
     state: &mut State,
     me: NodeId,
     commands: Vec<Body>,
-) -> Result<(), OwnEntryError> {
-    let (mut journal, contents) = Journal::open(place, log)?;
-    let applied = state.applied().log_id;
-    let last = applied.unwrap_or_default();
-    let voted = contents.vote.map_or(0, |vote| vote.leader_id.term);
-    let term = voted.max(last.term) + 1;
-    let mut steps = Vec::new();
-    if contents.last.as_ref().map(convert::log_id_out) != applied {
-        // A snapshot was installed, and the log was not cut before the node ended. No follower may
-        // be sent the entries that the snapshot replaces.
-        steps.push(Step::TruncateFrom(last.index + 1));
-        steps.push(Step::PurgeTo(types::log_id(last.term, last.index)));
-    }
-    let membership = types::membership(vec![BTreeSet::from([me])], BTreeSet::new());
-    // Nobody else can have given these commands, so they need no password.
+) -> Result<(), NodeError> {
+    let last = state.applied().log_id.unwrap_or_default();
+    let term = last.term + 1;
+    let membership = types::membership(vec![[me].into()], BTreeSet::new());
+    // Only the owner of the directory can give these commands, so they need no password.
     let root = Caller {
         user: ROOT.to_owned(),
         revision: 0,
@@ -74,22 +53,28 @@ pub(crate) fn write(
         let membership = entries.is_empty().then(|| membership.clone());
         let id = store::LogId { term, index };
         let stored = membership.as_ref().map(convert::membership_out);
-        match batch.apply(id, Some(&command), stored.as_ref())? {
-            Response::Rejected(rejection) => return Err(OwnEntryError::Refused(rejection)),
-            _ => entries.push(Entry {
-                log_id: types::log_id(term, index),
-                payload: Payload {
-                    command: Some(command.encode_to_vec().into()),
-                    membership,
-                },
-            }),
+        if let Response::Rejected(why) = batch.apply(id, Some(&command), stored.as_ref())? {
+            return Err(NodeError::Rejected(why.to_string()));
         }
+        entries.push(Entry {
+            log_id: types::log_id(term, index),
+            payload: Payload {
+                command: Some(command.encode_to_vec().into()),
+                membership,
+            },
+        });
     }
-    steps.push(Step::Vote(Vote::new_committed(term, me)));
-    steps.push(Step::Append(entries));
-    // The log first: a node does not start on a state that is ahead of its log.
-    journal.write(&steps, &Piggyback::default())?;
     batch.commit(Durability::Lazy)?;
     state.make_durable()?;
-    Ok(())
+    let steps = [
+        Step::PurgeTo(types::log_id(last.term, last.index)),
+        Step::Vote(Vote::new_committed(term, me)),
+        Step::Append(entries),
+    ];
+    write_log(databases, &steps)
+}
+
+fn write_log(databases: &Databases, steps: &[Step]) -> Result<(), NodeError> {
+    let (mut journal, _) = Journal::open(databases, OpenMode::CreateIfMissing)?;
+    Ok(journal.write(steps, &Piggyback::default())?)
 }

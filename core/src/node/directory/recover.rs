@@ -1,19 +1,17 @@
-//! A cluster that has lost its quorum for good goes on with one survivor.
+//! A cluster that has lost its quorum for good continues with one survivor.
 //!
-//! Everything in the survivor's log is taken as committed: an entry may have been acknowledged by a
-//! majority of which this node is all that is left, and applying one that was not acknowledged
-//! breaks no promise. Behind it come entries of our own making, in a term of their own: the
-//! survivor is the only member and votes; the cluster is in its next epoch; a billion is added to
-//! the revision and everything before is compacted, so that no client takes two different states of
-//! one revision for the same; and there is a token for those who come back. They are written to the
-//! log and applied to the state before the node starts, which then finds a cluster of one that
-//! works.
+//! A recovery reads what survives and builds a new node from it. It copies the survivor's state and
+//! applies every entry of its log. An entry may have been acknowledged by a majority of which only
+//! this node is left, and applying an unacknowledged entry breaks no promise. New entries follow in
+//! a new term:
 //!
-//! Log, state, certificate, member view and identity are replaced one after the other, and a node
-//! that has some of the old and some of the new would be worst of all: alone in its log, and still
-//! welcome to the old members. So a file says that a recovery has begun, from before the first of
-//! them until after the last: no node starts in between, and the recovery is begun anew, from
-//! whatever is there, in a further epoch.
+//! * The survivor is the only member, and the cluster is in its next epoch.
+//! * The revision grows by more than a billion, and all history is compacted. So no client sees two
+//!   different states with one revision.
+//! * A token admits the other machines again.
+//!
+//! The old files stay as they are until the new ones are complete. Then they move to a
+//! subdirectory.
 //!
 //! Frames and certificates of the old epoch are refused from then on, in both directions. A
 //! recovery cannot stop an old majority that still runs somewhere from serving its own clients. The
@@ -25,7 +23,7 @@ use futures_util::future::join_all;
 
 use super::identity::{credentials, find_authority, new_id, record_from_state, view_from_state};
 use super::next_epoch::{Successor, admission, epoch_after, recovery};
-use super::own_entries::{self, OwnEntryError};
+use super::own_entries;
 use super::surviving_log::SurvivingLog;
 use super::survivor::other_members;
 pub use super::survivor::{Extent, Heard, OtherMember, Survivor, judge};
@@ -41,11 +39,11 @@ use crate::node::discovery::known_members::view_of;
 use crate::proto::store::command::Body;
 use crate::proto::store::{Member, Role, TrustSet};
 use crate::raft::peers::Peers;
-use crate::runtime::BoxFuture;
-use crate::runtime::{self, Lock, WallTime};
-use crate::state::{self, Reader, Roster, State, StateError, cluster_time};
+use crate::runtime::{self, BoxFuture, Lock, WallTime};
+use crate::state::{self, Reader, Roster, State, cluster_time};
 use crate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use crate::storage::sqlite::{Databases, OpenMode};
+use crate::storage::staging::{Origin, Staging};
 use crate::tls::config::Credentials;
 use crate::tls::handshake::NodeTls;
 use crate::tls::peer::stored_hash;
@@ -54,23 +52,23 @@ use crate::tls::{Authority, NodeSubject, PrivateKey, Validity};
 
 /// How long the others have to come back with the line.
 const LINE_LIFE: Duration = Duration::from_secs(24 * 3600);
-/// How long a member has to answer.
+/// How long a member has to respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a recovery.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// The cluster's new life.
+    /// The cluster's new epoch.
     pub epoch: Epoch,
     /// The revision that it begins with.
     pub revision: i64,
-    /// With it the others come back, as new members.
+    /// The line with which the other machines join as new members.
     pub line: JoinLine,
     /// When the line expires.
     pub expires: WallTime,
     /// Whether the cluster has a new certificate authority: clients need new certificates too.
     pub new_authority: bool,
-    /// Whether pages of the state failed their checksums, so that it was written anew.
+    /// Whether pages of the state failed their checksums. Their rows were copied nevertheless.
     pub repaired: bool,
 }
 
@@ -79,8 +77,8 @@ pub struct Recovered {
 pub enum RecoverError {
     /// The directory is not that of a node that could be recovered, or is in use.
     #[error(transparent)]
-    Node(#[from] NodeError),
-    /// It holds no data.
+    Node(NodeError),
+    /// The node is a spare.
     #[error("{0} is a spare: it holds no copy of the data to go on with")]
     NoData(String),
     /// The node ended before the cluster's first command was on its disk.
@@ -147,40 +145,24 @@ pub enum RecoverError {
         /// The last entry that was removed from the log.
         purged: u64,
     },
-    /// The state did not take a command that every state takes.
-    #[error("the state refused: {0}")]
-    State(String),
+    /// The disk has no room for a second state.
+    #[error(
+        "a recovery writes a second copy of the state, which needs {} MiB of free disk space, and {} MiB are free. Nothing \
+         was changed. Free some space, or copy the data directory to a larger disk and recover there", .needed.div_ceil(1 << 20), .free >> 20
+    )]
+    NoRoom {
+        /// The bytes that are needed.
+        needed: u64,
+        /// The bytes that are free.
+        free: u64,
+    },
 }
 
-impl From<DirectoryError> for RecoverError {
-    fn from(error: DirectoryError) -> Self {
-        Self::Node(error.into())
-    }
-}
-
-impl From<StateError> for RecoverError {
-    fn from(error: StateError) -> Self {
-        Self::Node(NodeError::Start(error.into()))
-    }
-}
-
-impl From<crate::storage::sqlite::DatabaseError> for RecoverError {
-    fn from(error: crate::storage::sqlite::DatabaseError) -> Self {
-        Self::Node(NodeError::Start(error.into()))
-    }
-}
-
-impl From<OwnEntryError> for RecoverError {
-    fn from(error: OwnEntryError) -> Self {
-        match error {
-            OwnEntryError::Stores(error) => Self::Node(error.into()),
-            OwnEntryError::Refused(rejection) => Self::State(rejection.to_string()),
-        }
-    }
-}
-
-impl From<crate::tls::TlsError> for RecoverError {
-    fn from(error: crate::tls::TlsError) -> Self {
+impl<E> From<E> for RecoverError
+where
+    NodeError: From<E>,
+{
+    fn from(error: E) -> Self {
         Self::Node(error.into())
     }
 }
@@ -198,7 +180,7 @@ pub struct StoppedNode {
     view: MemberView,
     survivor: Survivor,
     log: SurvivingLog,
-    /// The clocks of the members that answered.
+    /// The clocks of the members that responded.
     clocks: Vec<WallTime>,
     _lock: Lock,
 }
@@ -219,18 +201,17 @@ impl StoppedNode {
             Ok(Some(record)) if !record.holds_log => return Err(RecoverError::NoData(record.name)),
             Ok(Some(record)) => Ok(record),
             Ok(None) => {
-                let directory = directory.path().display().to_string();
+                let directory = directory.shown();
                 return Err(DirectoryError::Missing { directory }.into());
             }
-            // The state may tell whose it is, and contains everything that was applied.
+            // The state may name the directory's owner, and it has everything that was applied.
             Err(
                 lost @ (DirectoryError::IdentityLost { .. } | DirectoryError::LogMissing { .. }),
             ) => Err(lost),
             Err(error) => return Err(error.into()),
         };
         let lock = directory.enter()?;
-        let place = Databases::new(directory.path(), directory.disk().vfs());
-        let place = place.accepting_damaged_pages();
+        let place = directory.databases().accepting_damaged_pages();
         place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
         let mut state = State::open(&place, OpenMode::MustExist)?;
         let log = SurvivingLog::examine(&directory, &place)?;
@@ -243,7 +224,7 @@ impl StoppedNode {
             let name = record.map_or_else(|_lost| "NAME".to_owned(), |record| record.name);
             return Err(RecoverError::NoCluster { name, extent });
         };
-        let files = IdentityFiles::new(directory.shared_disk(), directory.path());
+        let files = IdentityFiles::of(&directory);
         let parts = files.parts().map_err(|error| directory.io(error))?;
         let record = match record {
             Ok(record) => record,
@@ -261,7 +242,7 @@ impl StoppedNode {
             Some(view) => Some(view),
             None => view_from_state(roster, &record, &parts),
         };
-        let view = view.ok_or_else(|| RecoverError::State("it names no cluster".to_owned()))?;
+        let view = view.ok_or_else(|| rejected("it names no cluster"))?;
         let authority = find_authority(&parts, &view);
         let found = credentials(&record, &parts, authority.as_ref(), &view)?;
         let found = found.map(|(credentials, _)| credentials);
@@ -322,8 +303,8 @@ impl StoppedNode {
                 };
                 Some((heard, WallTime::from_millis(report.wall_ms)))
             });
-            let answers = join_all(asked).await.into_iter().flatten();
-            let (heard, clocks) = answers.unzip();
+            let responses = join_all(asked).await.into_iter().flatten();
+            let (heard, clocks) = responses.unzip();
             self.clocks = clocks;
             Ok(heard)
         })
@@ -334,8 +315,8 @@ impl StoppedNode {
         let me = self.survivor.record.identity.node;
         let others = self.view.members.iter().filter(|(node, _)| **node != me);
         let asked = others.map(|(node, row)| async move {
-            let answers = is_answered(&self.view, &row.peer_addresses).await;
-            answers.then_some(Heard {
+            let runs = is_answered(&self.view, &row.peer_addresses).await;
+            runs.then_some(Heard {
                 node: *node,
                 extent: None,
             })
@@ -346,7 +327,7 @@ impl StoppedNode {
     /// Returns this machine's time, by which the new certificate and the join line expire.
     ///
     /// # Errors
-    /// When the certificates or the clocks of other members show that it is wrong.
+    /// When the certificates or the clocks of other members show that the time is wrong.
     pub fn check_clock(&self) -> Result<WallTime, RecoverError> {
         let now = runtime::wall();
         let authority = self.authority.as_ref().map(Authority::certificate);
@@ -363,68 +344,88 @@ impl StoppedNode {
         Ok(now)
     }
 
-    /// Makes this node the only member of the cluster's next life.
+    /// Checks that the disk has room for a second state.
     ///
     /// # Errors
-    /// When this machine's clock is wrong, or the state is damaged beyond repair. When a store or a
-    /// file cannot be written; then the node does not start, and the recovery is to be repeated.
-    pub fn recover(&mut self) -> Result<Recovered, RecoverError> {
+    /// [`RecoverError::NoRoom`] if it has not.
+    pub fn check_room(&self) -> Result<(), RecoverError> {
+        let needed = self.place.bytes_to_copy(&state::LAYOUT)?;
+        match self.directory.free_bytes() {
+            Ok(free) if free < needed => Err(RecoverError::NoRoom { needed, free }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes this node the only member of the cluster's next epoch.
+    ///
+    /// # Errors
+    /// When this machine's clock is wrong, the state is damaged beyond repair, or the disk fails or
+    /// is full. The directory then holds the old node or the recovered one, never a mixture.
+    pub fn recover(self) -> Result<Recovered, RecoverError> {
         let now = self.check_clock()?;
-        let me = self.survivor.record.identity;
-        let (authority, new_authority) = match self.authority.clone() {
-            Some(authority) => (authority, false),
+        self.check_room()?;
+        let staging = Staging::new(&self.directory, Origin::Recover);
+        Ok(staging.build(|staged| self.build(staged, now))?.1)
+    }
+
+    /// Writes the files of the recovered node to `staged`.
+    fn build(
+        &self,
+        staged: &Directory,
+        now: WallTime,
+    ) -> Result<(NodeRecord, Recovered), RecoverError> {
+        let NodeRecord { identity, name, .. } = &self.survivor.record;
+        let new_authority = self.authority.is_none();
+        let authority = match self.authority.clone() {
+            Some(authority) => authority,
             None => {
-                let (key, serial) = (bootstrap::key(), bootstrap::serial());
-                (Authority::create(me.cluster, key, serial, now)?, true)
+                Authority::create(identity.cluster, bootstrap::key(), bootstrap::serial(), now)?
             }
         };
-        let repaired = self.place.repair(&state::LAYOUT)?;
-        let lost = self.directory.begin_recovery(self.others()?)?;
-        let mut state = State::open(&self.place, OpenMode::MustExist)?;
+        let place = staged.databases();
+        let repaired = self.place.copy_to(&state::LAYOUT, &place)?;
+        let mut state = State::open(&place, OpenMode::MustExist)?;
         self.log.apply_to(&self.place, &mut state)?;
-        let log_mode = self.log.replace(&self.directory, &mut state)?;
-        // The log may contain an earlier recovery that was cut off.
-        let roster = Reader::open(&self.place)?.roster()?;
-        let known = roster.cluster.as_ref().map_or(0, |cluster| cluster.epoch);
-        let epoch = epoch_after(me.epoch.0.max(known));
+        let roster = Reader::open(&place)?.roster()?;
+        let cluster = roster.cluster.unwrap_or_default();
+        let epoch = epoch_after(identity.epoch.0.max(cluster.epoch));
         let successor = self.successor(&roster.members);
+        let node = successor.node;
         let token = Token::from_secret(*bootstrap::key().seed());
-        // The cluster's time may be ahead of this clock, and expiry is judged by it.
-        let created = roster.cluster.as_ref();
-        let created = created.map_or(0, |cluster| cluster.created_at_ms);
-        let begins = cluster_time(roster.clock.millis(), now.millis(), created);
+        // The line expires by the cluster's time, which may be ahead of this clock.
+        let begins = cluster_time(roster.clock.millis(), now.millis(), cluster.created_at_ms);
         let expires = WallTime::from_millis(begins) + LINE_LIFE;
-        let mut commands = vec![recovery(epoch, successor.node, &roster.members, now)];
-        commands.extend(admission(&successor, &token, lost.max(1), expires, now));
+        let others = u32::try_from(roster.members.len().max(2) - 1).unwrap_or(u32::MAX);
+        let mut commands = vec![recovery(epoch, node, &roster.members, now)];
+        commands.extend(admission(&successor, &token, others, expires, now));
         if new_authority {
             commands.push(Body::TrustSet(TrustSet {
                 cas: vec![authority.certificate().to_vec().into()],
             }));
         }
-        own_entries::write(&self.place, log_mode, &mut state, successor.node, commands)?;
-        let revision = state.revision().0;
-        let view = self.keep_identity(epoch, &successor, &authority, new_authority)?;
-        self.directory.end_recovery()?;
-        let own = view.members.get(&successor.node);
-        Ok(Recovered {
+        own_entries::write(&place, &mut state, node, commands)?;
+        let view = view_of(Reader::open(&place)?.roster()?, &self.view, None);
+        let view = view.ok_or_else(|| rejected("it names no cluster"))?;
+        let own = write_identity_files(staged, view, successor, &authority)?;
+        let recovered = Recovered {
             epoch,
-            revision,
+            revision: state.revision().0,
             line: JoinLine {
-                addresses: own.map_or_else(Vec::new, |row| addresses(&row.peer_addresses)),
+                addresses: addresses(&own.peer_addresses),
                 token,
-                cluster: me.cluster,
+                cluster: identity.cluster,
                 pins: vec![authority.key().public().hash()],
             },
             expires,
             new_authority,
             repaired,
-        })
-    }
-
-    /// How many members there are besides this one.
-    fn others(&self) -> Result<u32, RecoverError> {
-        let members = Reader::open(&self.place)?.roster()?.members;
-        Ok(u32::try_from(members.len().saturating_sub(1)).unwrap_or(u32::MAX))
+        };
+        let identity = Identity {
+            epoch,
+            node,
+            ..*identity
+        };
+        Ok((NodeRecord::new(identity, name, true), recovered))
     }
 
     /// The survivor keeps its id if it still has the key that belongs to it. Otherwise it becomes a
@@ -459,50 +460,33 @@ impl StoppedNode {
             admitted: Some(admitted),
         }
     }
+}
 
-    /// A certificate of the new epoch, the view that goes with it, and last of all the identity.
-    fn keep_identity(
-        &self,
-        epoch: Epoch,
-        successor: &Successor,
-        authority: &Authority,
-        new_authority: bool,
-    ) -> Result<MemberView, RecoverError> {
-        let (node, key) = (successor.node, successor.key.clone());
-        let roster = Reader::open(&self.place)?.roster()?;
-        let view = view_of(roster, &self.view, None);
-        let view = view.ok_or_else(|| RecoverError::State("it names no cluster".to_owned()))?;
-        let row = view.members.get(&node);
-        let row =
-            row.ok_or_else(|| RecoverError::State("it does not know this node".to_owned()))?;
-        let subject = NodeSubject::of_member(row, epoch, view.index);
-        let certificate = bootstrap::sign(authority, &subject, key.public())?;
-        let files = IdentityFiles::new(self.directory.shared_disk(), self.directory.path());
-        let keep = || {
-            if new_authority {
-                files.keep_signer(authority)?;
-            }
-            files.store(&Membership {
-                node,
-                key,
-                certificate: certificate.into(),
-                view: view.clone(),
-            })
-        };
-        keep().map_err(|error| RecoverError::from(self.directory.io(error)))?;
-        self.directory.write_identity(&NodeRecord {
-            identity: Identity {
-                epoch,
-                node,
-                ..self.survivor.record.identity
-            },
-            // Whatever its log lacks is given up.
-            elects_from: LogIndex(0),
-            outdated: false,
-            ..self.survivor.record.clone()
-        })?;
-        Ok(view)
-    }
+/// Writes the keys, a certificate of the view's epoch, and the view. Returns the node's row.
+fn write_identity_files(
+    staged: &Directory,
+    view: MemberView,
+    Successor { node, key, .. }: Successor,
+    authority: &Authority,
+) -> Result<Member, NodeError> {
+    let row = view.members.get(&node).cloned();
+    let row = row.ok_or_else(|| rejected("it does not know this node"))?;
+    let subject = NodeSubject::of_member(&row, view.epoch, view.index);
+    let membership = Membership {
+        node,
+        certificate: bootstrap::sign(authority, &subject, key.public())?.into(),
+        key,
+        view,
+    };
+    let files = IdentityFiles::of(staged);
+    let kept = files.keep_signer(authority);
+    kept.and_then(|()| files.store(&membership))
+        .map_err(|error| staged.io(error))?;
+    Ok(row)
+}
+
+fn rejected(why: &str) -> NodeError {
+    NodeError::Rejected(why.to_owned())
 }
 
 /// The error for a directory that does not say whose it is.

@@ -1,36 +1,34 @@
 //! A new cluster of one node begins with the keyspace of a snapshot file.
 //!
 //! The keyspace becomes the state after the first log entry. That entry does not exist: the log
-//! counts it as removed, so a node that joins gets the state instead of an empty log. Behind it
-//! come commands that make the cluster, and that mend what only the file's old cluster could know.
-//!
-//! The state is written before the log, and the identity last. After a crash in between the node
-//! does not start, and the same command begins anew.
+//! counts it as removed, so a node that joins gets the state instead of an empty log. The next
+//! entries create the cluster, and grant the leases that keys name and the file lacks.
 
 use std::io::{Read, Seek};
 
-use super::identity::{StartingNode, may_begin_anew};
-use super::own_entries::{self, OwnEntryError};
+use super::first_start::create_identity;
+use super::own_entries;
 use crate::etcd_file::{COMPACT_REV_KEY, Import, ImportError, Summary};
 use crate::ids::{Identity, Revision};
 use crate::join::clock_skew::check_clock;
+use crate::membership::MemberView;
 use crate::node::NodeError;
 use crate::node::config::NodeConfig;
 use crate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use crate::proto::store::command::Body;
 use crate::proto::store::{ClusterInit, LeaseGrant, LogId};
-use crate::raft::stores::StartError;
-use crate::runtime::{self, Found};
+use crate::runtime;
 use crate::state::{self, Reader, State, StateError};
-use crate::storage::data_dir::{Before, Directory, DirectoryError, Founding};
-use crate::storage::sqlite::{Checkpointer, DatabaseError, Databases, OpenMode};
+use crate::storage::data_dir::{Directory, NodeRecord};
+use crate::storage::sqlite::{Checkpointer, Databases, OpenMode};
+use crate::storage::staging::Origin;
 
 /// The entry whose state the file is.
 const IMPORTED: LogId = LogId { term: 1, index: 1 };
 /// Messages of the file between two checkpoints: some megabytes.
 const CHECKPOINT_EVERY: u32 = 32;
-/// Time to live of a key whose lease is not in the file. It was to expire, so it must not stay for
-/// ever.
+/// Time to live of a key whose lease is not in the file. The key was meant to expire, so it must
+/// not stay for ever.
 const LOST_LEASE_SECONDS: i64 = 60;
 
 /// A new cluster.
@@ -58,24 +56,12 @@ pub enum RestoreError {
         /// The directory.
         directory: String,
     },
-    /// An earlier restore was interrupted after its last write.
-    #[error(
-        "{directory}: an earlier restore was interrupted here when everything was written. Start the node. To restore \
-         another file, name another directory with --data-dir, or move this one aside"
-    )]
-    Complete {
-        /// The directory.
-        directory: String,
-    },
     /// The file cannot be used.
     #[error(transparent)]
     File(ImportError),
     /// The directory cannot be used.
     #[error(transparent)]
-    Node(#[from] NodeError),
-    /// The state did not take a command that every state takes.
-    #[error("the state refused: {0}")]
-    State(String),
+    Node(NodeError),
 }
 
 impl From<ImportError> for RestoreError {
@@ -88,36 +74,12 @@ impl From<ImportError> for RestoreError {
     }
 }
 
-impl From<DirectoryError> for RestoreError {
-    fn from(error: DirectoryError) -> Self {
+impl<E> From<E> for RestoreError
+where
+    NodeError: From<E>,
+{
+    fn from(error: E) -> Self {
         Self::Node(error.into())
-    }
-}
-
-impl From<StartError> for RestoreError {
-    fn from(error: StartError) -> Self {
-        Self::Node(error.into())
-    }
-}
-
-impl From<StateError> for RestoreError {
-    fn from(error: StateError) -> Self {
-        StartError::from(error).into()
-    }
-}
-
-impl From<DatabaseError> for RestoreError {
-    fn from(error: DatabaseError) -> Self {
-        StartError::from(error).into()
-    }
-}
-
-impl From<OwnEntryError> for RestoreError {
-    fn from(error: OwnEntryError) -> Self {
-        match error {
-            OwnEntryError::Stores(error) => error.into(),
-            OwnEntryError::Refused(rejection) => Self::State(rejection.to_string()),
-        }
     }
 }
 
@@ -132,47 +94,34 @@ pub fn restore(
 ) -> Result<Restored, RestoreError> {
     check_clock(runtime::wall()).map_err(NodeError::Clock)?;
     let directory = Directory::new(runtime::disk(), config.data_dir.clone());
-    let found = directory.disk().find(directory.path());
-    let before = match found.map_err(|error| directory.io(error))? {
-        Found::Nothing => Before::Nothing,
-        Found::EmptyDirectory => Before::Directory,
-        Found::Directory if !directory.holds_anything()? || may_begin_anew(&directory)? => {
-            Before::Directory
-        }
-        Found::Directory if directory.is_unfinished()? => {
-            return Err(RestoreError::Complete {
-                directory: directory.path().display().to_string(),
-            });
-        }
-        Found::File | Found::Directory => {
-            return Err(RestoreError::Inhabited {
-                directory: directory.path().display().to_string(),
-            });
-        }
-    };
-    let _lock = directory.begin(Founding::Restore)?;
-    let restored = found_cluster(&directory, config, file);
-    if restored.is_err() {
-        // The first error says more than one of the cleaning.
-        let _ = directory
-            .clear_unfinished()
-            .and_then(|()| directory.wipe())
+    let before = directory.find()?;
+    if !directory.is_vacant()? {
+        let directory = directory.shown();
+        return Err(RestoreError::Inhabited { directory });
+    }
+    let (_lock, staging) = directory.begin(Origin::Restore)?;
+    let built = staging.build(|staged| create_cluster(staged, config, file));
+    if built.is_err() {
+        // The first error says more than one of the cleanup.
+        let _ = staging
+            .discard()
             .and_then(|()| directory.leave_as_found(before));
     }
-    restored
+    Ok(built?.1)
 }
 
-fn found_cluster(
-    directory: &Directory,
+fn create_cluster(
+    staged: &Directory,
     config: &NodeConfig,
     file: &mut Import<impl Read + Seek>,
-) -> Result<Restored, RestoreError> {
-    let origin = StartingNode::found(directory, config)?;
-    let place = Databases::new(directory.path(), directory.disk().vfs());
+) -> Result<(NodeRecord, Restored), RestoreError> {
+    let (record, view) = create_identity(staged, config)?;
+    let identity = record.identity;
+    let place = staged.databases();
     let mut state = State::open(&place, OpenMode::CreateIfMissing)?;
     take_keyspace(&place, &mut state, file)?;
     let leases = Reader::open(&place)?.missing_leases()?;
-    let mut commands = vec![first_command(&origin)];
+    let mut commands = vec![first_command(identity, &view)];
     commands.extend(leases.into_iter().map(|lease| {
         Body::LeaseGrant(LeaseGrant {
             id: lease.0,
@@ -180,13 +129,8 @@ fn found_cluster(
         })
     }));
     commands.extend(compaction_of_kubernetes(file.summary()));
-    let identity = origin.record.identity;
-    let mode = OpenMode::CreateIfMissing;
-    own_entries::write(&place, mode, &mut state, identity.node, commands)?;
-    let restored = describe(&place, identity)?;
-    drop(state);
-    directory.write_identity(&origin.record)?;
-    Ok(restored)
+    own_entries::write(&place, &mut state, identity.node, commands)?;
+    Ok((record, describe(&place, identity)?))
 }
 
 /// Replaces the empty state with that of the file.
@@ -211,13 +155,12 @@ fn take_keyspace(
     Ok(())
 }
 
-fn first_command(origin: &StartingNode) -> Body {
-    let identity = origin.record.identity;
-    let trusted = origin.view.trusted.iter().map(|ca| ca.to_vec().into());
+fn first_command(identity: Identity, view: &MemberView) -> Body {
+    let trusted = view.trusted.iter().map(|ca| ca.to_vec().into());
     Body::ClusterInit(ClusterInit {
         cluster_id: identity.cluster.0,
         epoch: identity.epoch.0,
-        first: origin.view.members.get(&identity.node).cloned(),
+        first: view.members.get(&identity.node).cloned(),
         trusted_cas: trusted.collect(),
         at_ms: runtime::wall().millis(),
     })
@@ -245,7 +188,7 @@ fn describe(place: &Databases, identity: Identity) -> Result<Restored, RestoreEr
         ..RangeRequest::default()
     };
     let counted = reader.range(&everything);
-    let counted = counted.map_err(|error| RestoreError::State(error.to_string()))?;
+    let counted = counted.map_err(|error| NodeError::Rejected(error.to_string()))?;
     Ok(Restored {
         identity,
         revision: reader.revisions()?.current,

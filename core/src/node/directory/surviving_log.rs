@@ -1,8 +1,7 @@
 //! The log of a survivor, as far as it can be read.
 //!
-//! A recovery goes on with everything that the log holds. If the log is damaged, the recovery takes
-//! the entries before the damage and begins a new log. If the log is lost, the state is all that is
-//! left.
+//! A recovery takes every entry that the log holds. If the log is damaged, it takes the entries
+//! before the damage. If the log is lost, only the state is left.
 
 use super::recover::RecoverError;
 use super::survivor::Extent;
@@ -11,7 +10,6 @@ use crate::proto::store;
 use crate::raft::convert;
 use crate::raft::journal::{self, Contents, Journal, JournalReader};
 use crate::raft::types::{Entry, LogId};
-use crate::runtime::Found;
 use crate::state::{Batch, Durability, Roster, State, StateError, decode};
 use crate::storage::data_dir::Directory;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
@@ -19,18 +17,11 @@ use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 /// Entries that are read and applied together, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The condition of a log and the contents that can still be read.
+/// The contents of a log that can still be read.
 pub(crate) struct SurvivingLog {
-    condition: Condition,
+    is_whole: bool,
     /// None if the log cannot be opened.
     contents: Option<Contents>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Condition {
-    Whole,
-    Damaged,
-    Missing,
 }
 
 impl SurvivingLog {
@@ -39,19 +30,14 @@ impl SurvivingLog {
     /// # Errors
     /// When the disk fails, or another program owns the file.
     pub(crate) fn examine(directory: &Directory, place: &Databases) -> Result<Self, RecoverError> {
-        let file = directory.path().join(journal::LAYOUT.file);
-        let found = directory.disk().find(&file);
-        if found.map_err(|error| directory.io(error))? == Found::Nothing {
-            return Ok(Self {
-                condition: Condition::Missing,
-                contents: None,
-            });
-        }
-        let rewritten = intact(place.rewrite_wal(directory.disk(), &journal::LAYOUT))?;
         let damaged = Self {
-            condition: Condition::Damaged,
+            is_whole: false,
             contents: None,
         };
+        if !directory.has(journal::LAYOUT.file)? {
+            return Ok(damaged);
+        }
+        let rewritten = intact(place.rewrite_wal(directory.disk(), &journal::LAYOUT))?;
         // Held open, as readers need a writer beside them.
         let opened = intact(Journal::open(place, OpenMode::MustExist))?;
         let Some((_journal, contents)) = opened else {
@@ -68,13 +54,8 @@ impl SurvivingLog {
                 Some(_) => {}
             }
         };
-        let condition = if rewritten.is_some() && is_whole {
-            Condition::Whole
-        } else {
-            Condition::Damaged
-        };
         Ok(Self {
-            condition,
+            is_whole: is_whole && rewritten.is_some(),
             contents: Some(contents),
         })
     }
@@ -82,7 +63,7 @@ impl SurvivingLog {
     /// Whether the log has everything that it ever had. Without that the node must not come back
     /// under its old id, because it may have voted.
     pub(crate) fn is_whole(&self) -> bool {
-        self.condition == Condition::Whole
+        self.is_whole
     }
 
     /// How far this copy of the data goes, counting an installed snapshot that the log does not
@@ -106,8 +87,8 @@ impl SurvivingLog {
                 purged,
             });
         }
-        let logged = match (self.condition, &self.contents) {
-            (Condition::Whole, Some(contents)) => contents.last,
+        let logged = match &self.contents {
+            Some(contents) if self.is_whole => contents.last,
             _ => {
                 let mut last = None;
                 self.read_behind(place, applied, |page| {
@@ -125,7 +106,7 @@ impl SurvivingLog {
         Ok(extents.max().unwrap_or(Extent { term: 0, index: 0 }))
     }
 
-    /// Applies every entry that can be read to the state.
+    /// Applies every readable entry of the log in `place` to `state`, which may be a copy.
     ///
     /// # Errors
     /// When the state does not take an entry, or the disk fails.
@@ -176,24 +157,6 @@ impl SurvivingLog {
         read.map_or(Ok(own), |()| batch.roster())
     }
 
-    /// Removes a damaged log after `state` has taken what could be read. Returns how the log is to
-    /// be opened now.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub(crate) fn replace(
-        &self,
-        directory: &Directory,
-        state: &mut State,
-    ) -> Result<OpenMode, RecoverError> {
-        if self.is_whole() {
-            return Ok(OpenMode::MustExist);
-        }
-        state.make_durable()?;
-        directory.remove_log()?;
-        Ok(OpenMode::CreateIfMissing)
-    }
-
     /// Reads the entries behind the last applied one, up to the first that is damaged.
     fn read_behind(
         &self,
@@ -233,7 +196,7 @@ fn apply(batch: &mut Batch<'_>, entry: Entry) -> Result<(), StateError> {
     Ok(())
 }
 
-/// The result of something that a damaged database does not give. `None` for damage.
+/// Turns the error of a damaged database into `None`.
 fn intact<T>(result: Result<T, DatabaseError>) -> Result<Option<T>, DatabaseError> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -292,8 +255,8 @@ fn holds(
     if let Some(page) = intact(reader.read(applied.index..next, 0))? {
         return Ok(first(page) == Some(applied));
     }
-    // The entry is damaged. A later one of the same term or a higher one was appended behind it:
-    // every leader since then has had it.
+    // The entry is damaged. If the next entry has the same term or a higher one, its leader had the
+    // applied entry too.
     let later = intact(reader.read(next..next + 1, 0))?.and_then(first);
     Ok(later.is_some_and(|later| later.term >= applied.term))
 }

@@ -13,7 +13,7 @@ use crate::storage::data_dir::NodeRecord;
 pub struct Extent {
     /// The term of its last entry.
     pub term: u64,
-    /// The index of that.
+    /// The index of its last entry.
     pub index: u64,
 }
 
@@ -48,7 +48,7 @@ pub struct OtherMember {
     pub holds_data: bool,
 }
 
-/// Another member's answer.
+/// Another member's response.
 #[derive(Clone, Debug)]
 pub struct Heard {
     /// The member's id.
@@ -64,8 +64,7 @@ pub(crate) fn other_members<'r>(
     rows: impl Iterator<Item = &'r Member>,
 ) -> Vec<OtherMember> {
     let mut others = BTreeMap::new();
-    // A recovery that was cut off may have admitted the survivor under a new id.
-    for row in rows.filter(|row| row.id != own.identity.node.0 && row.name != own.name) {
+    for row in rows.filter(|row| row.id != own.identity.node.0) {
         let other = others.entry(row.id).or_insert_with(|| OtherMember {
             node: NodeId(row.id),
             name: row.name.clone(),
@@ -80,7 +79,7 @@ pub(crate) fn other_members<'r>(
 /// `lost` the names of members whose data are lost for good.
 ///
 /// # Errors
-/// When another has more, when that is not known, or when there is a quorum.
+/// When another copy is newer, when a copy is unaccounted for, or when there is a quorum.
 pub fn judge(
     survivor: &Survivor,
     heard: &[Heard],
@@ -129,9 +128,9 @@ fn all_are_known(
     lost: &[String],
 ) -> Result<(), RecoverError> {
     let is_known = |other: &&OtherMember| {
-        let mut answers = heard.iter().filter(|heard| heard.node == other.node);
+        let mut responses = heard.iter().filter(|heard| heard.node == other.node);
         // Without its key this node learns only that the other one runs.
-        answers.any(|heard| heard.extent.is_some() || survivor.can_return)
+        responses.any(|heard| heard.extent.is_some() || survivor.can_return)
             || given.iter().any(|(name, _)| *name == other.name)
             || lost.contains(&other.name)
     };
@@ -271,7 +270,7 @@ mod tests {
             row(4, "spare", Role::Spare),
             row(2, "demoted", Role::Spare),
             row(3, "promoted", Role::Voter),
-            row(9, &own.name, Role::Voter),
+            row(own.identity.node.0, &own.name, Role::Voter),
         ];
         let others = other_members(&own, rows.iter()).into_iter();
         let others: Vec<_> = others.map(|one| (one.node.0, one.holds_data)).collect();

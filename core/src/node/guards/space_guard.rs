@@ -23,9 +23,6 @@ const SCARCE_ROUND: Duration = Duration::from_millis(100);
 
 /// The most steps of shrinking its files that a node with a full disk takes in a second.
 const SHRINK_STEPS: usize = 16;
-/// The most disk space that a shrinking step may take. A database that needs more waits for the
-/// operator's `Defragment`.
-const SHRINK_BYTES: u64 = 64 << 20;
 
 /// Watches the free space of the disk. The node takes writes again when there is room.
 pub(crate) struct SpaceGuard {
@@ -105,16 +102,9 @@ impl SpaceGuard {
             return Ok(());
         };
         for _ in 0..SHRINK_STEPS {
-            let step = defragmenter.step(SHRINK_BYTES).await;
-            match step.map_err(|error| error.to_string())? {
-                Shrink::More => {}
-                Shrink::Done => break,
-                Shrink::NeedsRoom(bytes) => {
-                    let needed = bytes.next_multiple_of(SHRINK_BYTES) >> 20;
-                    return Err(format!(
-                        "free {needed} MiB on the disk, then run `etcdctl defrag`"
-                    ));
-                }
+            let step = defragmenter.step().await;
+            if step.map_err(|error| error.to_string())? == Shrink::Done {
+                break;
             }
         }
         Ok(())

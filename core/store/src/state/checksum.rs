@@ -1,10 +1,10 @@
 //! Checksums of versions and records.
 //!
-//! The checksum of a page does not show that the page is old or misplaced, and the pages of older
-//! databases have none. So each value is followed by a checksum over the whole version. A version
-//! is written once and never changes. Its attributes are stored in its row and, for the newest
-//! version of a key, once more in `keys`. A reader passes the attributes that it expects, and gets
-//! an error if the value does not belong to them.
+//! The checksum of a page does not show that the page is old or misplaced. So each value is
+//! followed by a checksum over the whole version. A version is written once and never changes. Its
+//! attributes are stored in its row and, for the newest version of a key, once more in `keys`. A
+//! reader passes the attributes that it expects, and gets an error if the value does not belong to
+//! them.
 //!
 //! The cluster's tables and the counters have a checksum in each row.
 

@@ -15,7 +15,6 @@ use std::fmt;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::auth::Auth;
 use super::error::{ReadError, Rejection, StateError};
 use super::position::Position;
 use super::snapshot::Snapshots;
@@ -109,18 +108,11 @@ impl Snapshots {
                 .iter()
                 .map(|(_, membership)| membership.encode_to_vec()),
         );
-        if records.auth != Auth::default() {
-            // Without users these records are left out, so that nodes of an older version have the
-            // same digest.
-            let auth = &records.auth;
-            frame(&mut hash, [auth.settings.encode_to_vec()]);
-            frame(
-                &mut hash,
-                auth.users.values().map(|user| user.encode_to_vec()),
-            );
-            let roles = auth.roles.values();
-            frame(&mut hash, roles.map(|role| role.role.encode_to_vec()));
-        }
+        let auth = &records.auth;
+        frame(&mut hash, [auth.settings.encode_to_vec()]);
+        let (users, roles) = (auth.users.values(), auth.roles.values());
+        frame(&mut hash, users.map(|user| user.encode_to_vec()));
+        frame(&mut hash, roles.map(|role| role.role.encode_to_vec()));
         Ok(Digest {
             log_id: counters.log_id,
             revision: Revision(counters.revision),

@@ -153,7 +153,7 @@ impl State {
 
 impl Staging {
     fn begin(connection: &Connection, head: &SnapshotHead) -> Result<Self, StateError> {
-        if !(1..=STREAM_FORMAT).contains(&head.format) {
+        if head.format != STREAM_FORMAT {
             return Err(incomplete(&format!(
                 "its format is {}, known is {STREAM_FORMAT}",
                 head.format

@@ -332,13 +332,13 @@ impl State {
         Ok(sweep)
     }
 
-    /// Gives some free pages of the file back to the file system, within `room` bytes of disk.
+    /// Gives some free pages of the file back to the file system.
     ///
     /// # Errors
     /// When SQLite cannot write.
-    pub fn give_back(&mut self, room: u64) -> Result<Shrink, StateError> {
+    pub fn give_back(&mut self) -> Result<Shrink, StateError> {
         self.commit_held()?;
-        Ok(free_pages::give_back(&self.connection, &LAYOUT, room)?)
+        Ok(free_pages::give_back(&self.connection)?)
     }
 
     /// How long commits of this state take. The caller of [`State::commit_held`] notes it.

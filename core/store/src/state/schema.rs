@@ -20,13 +20,7 @@ const APPLICATION_ID: i32 = 0x7174_7374;
 pub const LAYOUT: Layout = Layout {
     file: STATE_DATABASE,
     application_id: APPLICATION_ID,
-    formats: &[
-        FORMAT_1,
-        FORMAT_2,
-        LEASE_CHECKPOINTS,
-        ALARMS,
-        PAGE_CHECKSUMS,
-    ],
+    tables: TABLES,
     // SQLite's default. Pages of half the size would be half empty with values of 1 to 2 KiB, and
     // save nothing when thousands of puts are committed together.
     page_bytes: 4096,
@@ -73,7 +67,9 @@ macro_rules! keyspace_tables {
 
     CREATE TABLE ", $prefix, "leases (
         id INTEGER PRIMARY KEY,
-        ttl INTEGER NOT NULL
+        ttl INTEGER NOT NULL,
+        -- What the last checkpoint left of the lease's time, in seconds. NULL is the whole time.
+        remaining INTEGER
     );
     CREATE TABLE ", $prefix, "lease_keys (
         lease INTEGER NOT NULL,
@@ -85,37 +81,10 @@ macro_rules! keyspace_tables {
     };
 }
 
-/// Adds the column for the remaining time in a lease's last checkpoint, in seconds. NULL means the
-/// whole time.
-macro_rules! lease_checkpoints {
-    ($prefix:literal) => {
-        concat!(
-            "ALTER TABLE ",
-            $prefix,
-            "leases ADD COLUMN remaining INTEGER;"
-        )
-    };
-}
-
-/// Changes no table. An older program would write pages without their checksums, so it has to
-/// refuse the database.
-const PAGE_CHECKSUMS: &str = "/* The pages of a new database have checksums. */";
-
-/// The alarms that are raised: the id of the member, and the kind as in etcd.
-const ALARMS: &str = "
-    CREATE TABLE alarms (
-        member INTEGER NOT NULL,
-        alarm INTEGER NOT NULL,
-        PRIMARY KEY (member, alarm)
-    ) WITHOUT ROWID;
-";
-
-const LEASE_CHECKPOINTS: &str = lease_checkpoints!("");
-
 /// Creates the tables that receive a snapshot.
-pub(super) const STAGED: &str = concat!(keyspace_tables!("staged_"), lease_checkpoints!("staged_"));
+pub(super) const STAGED: &str = keyspace_tables!("staged_");
 
-const FORMAT_1: &str = concat!(
+const TABLES: &str = concat!(
     keyspace_tables!(""),
     "
     -- One row. `log_*` is the last applied entry, in the same transaction as what it changed.
@@ -154,14 +123,17 @@ const FORMAT_1: &str = concat!(
     CREATE TABLE tokens (id BLOB PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
     CREATE TABLE cluster (id INTEGER PRIMARY KEY, body BLOB NOT NULL);
     CREATE TABLE trusted (ca BLOB PRIMARY KEY) WITHOUT ROWID;
-"
-);
 
-/// The users of the etcd API. Each row is an encoded message of store.proto followed by a checksum,
-/// as in the cluster's tables.
-const FORMAT_2: &str = "
-    -- One row.
+    -- The users of the etcd API, in rows of the same kind. `auth` has one row.
     CREATE TABLE auth (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
     CREATE TABLE users (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
     CREATE TABLE user_roles (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
-";
+
+    -- The alarms that are raised: the id of the member, and the kind as in etcd.
+    CREATE TABLE alarms (
+        member INTEGER NOT NULL,
+        alarm INTEGER NOT NULL,
+        PRIMARY KEY (member, alarm)
+    ) WITHOUT ROWID;
+"
+);

@@ -23,8 +23,8 @@ use crate::proto::store::{
 };
 use crate::storage::sqlite::Databases;
 
-/// The newest format of the stream. The first one has no users.
-pub const STREAM_FORMAT: u32 = 2;
+/// The format of the stream.
+pub const STREAM_FORMAT: u32 = 1;
 
 /// Most bytes of keys and values in one message, without its framing.
 const CHUNK_BYTES: usize = 240 << 10;
@@ -187,8 +187,7 @@ fn first_contents(view: &SnapshotView) -> Vec<Content> {
     let (membership_id, membership) = view.applied.membership.clone().unzip();
     let has_users = records.auth != Auth::default();
     let mut contents = vec![Content::Head(SnapshotHead {
-        // A node of an older version can take a snapshot without users.
-        format: if has_users { STREAM_FORMAT } else { 1 },
+        format: STREAM_FORMAT,
         applied: counters.log_id,
         membership,
         membership_id,

@@ -13,11 +13,13 @@ use std::sync::Arc;
 
 pub use super::directory_error::DirectoryError;
 use super::file_names::{
-    CA_KEY, DATABASES, IDENTITY, JOIN_ATTEMPT, JOIN_STAGING, LEFT_PREFIX, LOCK, LOG_DATABASE,
-    MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, PROBE, RECOVERY, RESERVE, STATE_DATABASE, is_ours,
+    CA_KEY, DATABASES, IDENTITY, LEFT_PREFIX, LOCK, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE,
+    NODE_KEY, PROBE, RESERVE, STAGING, STATE_DATABASE, is_ours,
 };
+pub use super::node_record::NodeRecord;
 use super::node_record::RecordError;
-pub use super::node_record::{Founding, NodeRecord};
+use super::sqlite::Databases;
+use super::staging::{self, Origin, Staging};
 use crate::runtime::{Access, Disk, Found, Lock};
 
 /// The way in which a start may use the data directory.
@@ -32,14 +34,20 @@ pub enum Beginning {
     Existing,
 }
 
-/// The path of the directory before a join began there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Before {
-    /// Nothing.
-    Nothing,
-    /// A directory that was empty or belonged to a node.
-    Directory,
+impl Beginning {
+    /// The command that may create a cluster; `None` if this start never does.
+    #[must_use]
+    pub fn origin(self) -> Option<Origin> {
+        match self {
+            Self::Usual => Some(Origin::Start),
+            Self::Bootstrap => Some(Origin::Bootstrap),
+            Self::Existing => None,
+        }
+    }
 }
+
+/// A new file system has this directory at its root.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// A data directory.
 #[derive(Clone, Debug)]
@@ -73,6 +81,12 @@ impl Directory {
         &self.path
     }
 
+    /// The databases in the directory.
+    #[must_use]
+    pub fn databases(&self) -> Databases {
+        Databases::new(&self.path, self.disk.vfs())
+    }
+
     /// The path, for messages.
     #[must_use]
     pub fn shown(&self) -> String {
@@ -89,9 +103,21 @@ impl Directory {
         }
     }
 
-    fn find(&self, file: &str) -> Result<Found, DirectoryError> {
+    /// What is at the path of the directory.
+    ///
+    /// # Errors
+    /// When the disk cannot be read.
+    pub fn find(&self) -> Result<Found, DirectoryError> {
+        self.disk.find(&self.path).map_err(|error| self.io(error))
+    }
+
+    /// Whether the directory has this file.
+    ///
+    /// # Errors
+    /// When the disk cannot be read.
+    pub fn has(&self, file: &str) -> Result<bool, DirectoryError> {
         let found = self.disk.find(&self.path.join(file));
-        found.map_err(|error| self.io(error))
+        Ok(found.map_err(|error| self.io(error))? == Found::File)
     }
 
     fn read(&self, file: &str) -> Result<Option<Vec<u8>>, DirectoryError> {
@@ -99,8 +125,18 @@ impl Directory {
         content.map_err(|error| self.io(error))
     }
 
-    fn list(&self) -> Result<Vec<String>, DirectoryError> {
-        self.disk.list(&self.path).map_err(|error| self.io(error))
+    /// The names in the directory, without those that say nothing about its content.
+    pub(super) fn list(&self) -> Result<Vec<String>, DirectoryError> {
+        let mut names = self.disk.list(&self.path).map_err(|error| self.io(error))?;
+        names.retain(|name| name != LOCK && name != LOST_AND_FOUND);
+        Ok(names)
+    }
+
+    fn foreign(&self, found: &str) -> DirectoryError {
+        DirectoryError::Foreign {
+            directory: self.shown(),
+            found: found.to_owned(),
+        }
     }
 
     /// The node that owns the directory; none when a new cluster may be created.
@@ -108,13 +144,7 @@ impl Directory {
     /// # Errors
     /// When a start is not allowed. The message names the directory and the way out.
     pub fn inspect(&self, beginning: Beginning) -> Result<Option<NodeRecord>, DirectoryError> {
-        let record = self.look(beginning)?;
-        if record.is_some() && self.find(RECOVERY)? != Found::Nothing {
-            return Err(DirectoryError::HalfRecovered {
-                directory: self.shown(),
-            });
-        }
-        match record {
+        match self.look(beginning)? {
             Some(NodeRecord { outdated, name, .. }) if outdated => Err(self.outdated(name)),
             record => Ok(record),
         }
@@ -128,39 +158,35 @@ impl Directory {
         }
     }
 
-    /// Like [`Directory::inspect`], for a recovery. It may run where an earlier recovery was
-    /// interrupted, and it compares the data with those of other nodes by itself.
+    /// Like [`Directory::inspect`], but accepts outdated data: a recovery compares them with those
+    /// of other nodes by itself.
     ///
     /// # Errors
-    /// Those of [`Directory::inspect`], except that an interrupted recovery and outdated data are
-    /// allowed.
+    /// The other errors of [`Directory::inspect`].
     pub fn look(&self, beginning: Beginning) -> Result<Option<NodeRecord>, DirectoryError> {
         let directory = self.shown();
-        let found = match self.disk.find(&self.path).map_err(|error| self.io(error))? {
-            // A start was interrupted before it made anything else.
-            Found::Directory if !self.holds_anything()? => Found::EmptyDirectory,
-            found => found,
-        };
-        match (found, beginning) {
+        match (self.find()?, beginning) {
             (Found::Nothing, Beginning::Existing) => Err(DirectoryError::Missing { directory }),
-            (Found::EmptyDirectory, Beginning::Usual | Beginning::Existing) => {
-                Err(DirectoryError::Empty { directory })
-            }
-            (Found::Nothing, _) | (Found::EmptyDirectory, Beginning::Bootstrap) => Ok(None),
-            (Found::File, _) => Err(DirectoryError::Foreign {
-                directory,
-                found: "a file".to_owned(),
-            }),
-            (Found::Directory, _) => {
-                let record = self.record()?;
-                if beginning == Beginning::Bootstrap {
-                    return Err(DirectoryError::Inhabited {
+            (Found::Nothing, _) => Ok(None),
+            (Found::File, _) => Err(self.foreign("a file")),
+            (Found::EmptyDirectory | Found::Directory, _) => {
+                if staging::committed(self)?.is_some() {
+                    drop(self.enter()?);
+                }
+                match (self.record(), beginning) {
+                    (Ok(record), Beginning::Bootstrap) => Err(DirectoryError::Inhabited {
                         directory,
                         name: record.name,
                         cluster: record.identity.cluster,
-                    });
+                    }),
+                    (Err(DirectoryError::Empty { .. }), Beginning::Bootstrap) => Ok(None),
+                    (Err(DirectoryError::Unfinished { origin, .. }), _)
+                        if Some(origin) == beginning.origin() =>
+                    {
+                        Ok(None)
+                    }
+                    (record, _) => record.map(Some),
                 }
-                Ok(Some(record))
             }
         }
     }
@@ -170,23 +196,17 @@ impl Directory {
         let Some(content) = self.read(IDENTITY)? else {
             return Err(self.without_identity()?);
         };
-        if let Some(founding) = Founding::decode(&content) {
-            return Err(DirectoryError::Unfinished {
-                directory: self.shown(),
-                founding,
-            });
-        }
         let record = match NodeRecord::decode(&content) {
             Ok(record) => record,
-            Err(RecordError::Newer(found)) => {
-                return Err(DirectoryError::Future {
+            Err(RecordError::OtherFormat(found)) => {
+                return Err(DirectoryError::OtherFormat {
                     file: self.path.join(IDENTITY).display().to_string(),
                     found,
                 });
             }
             Err(RecordError::Damaged(detail)) => return Err(self.damaged_identity(detail)?),
         };
-        if record.holds_log && self.find(LOG_DATABASE)? != Found::File {
+        if record.holds_log && !self.has(LOG_DATABASE)? {
             return Err(DirectoryError::LogMissing {
                 directory: self.shown(),
                 file: LOG_DATABASE,
@@ -195,39 +215,35 @@ impl Directory {
         Ok(record)
     }
 
-    /// The error for a directory that has files, but no `identity.json`.
+    /// The error for a directory without `identity.json`.
     fn without_identity(&self) -> Result<DirectoryError, DirectoryError> {
         let directory = self.shown();
         if let Some(left) = self.read(&format!("{LEFT_PREFIX}{IDENTITY}"))? {
-            let name = NodeRecord::name_in(&left);
+            let name = NodeRecord::decode(&left).map_or_else(|_| "?".to_owned(), |left| left.name);
             return Ok(DirectoryError::Left { directory, name });
         }
         let names = self.list()?;
-        // A file is written beside its place first, with this suffix.
-        let whole = |name: &String| name.strip_suffix(".new").unwrap_or(name).to_owned();
-        let names: Vec<_> = names.iter().map(whole).collect();
-        let has = |file: &str| names.iter().any(|name| name == file);
-        Ok(if has(LOG_DATABASE) || has(STATE_DATABASE) {
+        let has = |files: &[&str]| names.iter().any(|name| files.contains(&name.as_str()));
+        let mut others = names.iter().filter(|name| !name.starts_with(STAGING));
+        let unfinished = Origin::among(&names).next();
+        Ok(if has(&DATABASES) {
             DirectoryError::IdentityLost {
                 directory,
                 detail: "is missing".to_owned(),
             }
-        } else if has(CA_KEY) {
+        } else if has(&[CA_KEY, MEMBER_VIEW, NODE_KEY, NODE_CERTIFICATE]) {
             DirectoryError::NoData { directory }
-        } else if has(JOIN_ATTEMPT) || has(JOIN_STAGING) || has(MEMBER_VIEW) {
-            DirectoryError::HalfJoined { directory }
-        } else if has(NODE_KEY) || has(NODE_CERTIFICATE) {
-            DirectoryError::NoData { directory }
+        } else if let Some(found) = others.next() {
+            self.foreign(found)
+        } else if let Some(origin) = unfinished {
+            DirectoryError::Unfinished { directory, origin }
         } else {
-            let found = names.into_iter().next().unwrap_or_default();
-            DirectoryError::Foreign { directory, found }
+            DirectoryError::Empty { directory }
         })
     }
 
     fn damaged_identity(&self, detail: String) -> Result<DirectoryError, DirectoryError> {
-        let has_database =
-            self.find(LOG_DATABASE)? == Found::File || self.find(STATE_DATABASE)? == Found::File;
-        Ok(if has_database {
+        Ok(if self.has(LOG_DATABASE)? || self.has(STATE_DATABASE)? {
             DirectoryError::IdentityLost {
                 directory: self.shown(),
                 detail: format!("is damaged ({detail})"),
@@ -240,169 +256,103 @@ impl Directory {
         })
     }
 
-    /// Whether a machine may join with this directory: it is missing or empty, or holds only what
-    /// an earlier join or an earlier member left. The join itself finds out which of these it is.
+    /// Refuses a directory with files of another program, which not even `join --wipe` may touch.
     ///
     /// # Errors
-    /// When the directory holds files of another program, which not even a wipe may touch.
-    pub fn look_before_join(&self) -> Result<Before, DirectoryError> {
-        let directory = self.shown();
-        match self.disk.find(&self.path).map_err(|error| self.io(error))? {
-            Found::Nothing => Ok(Before::Nothing),
-            Found::EmptyDirectory => Ok(Before::Directory),
-            Found::File => Err(DirectoryError::Foreign {
-                directory,
-                found: "a file".to_owned(),
-            }),
-            Found::Directory => match self.list()?.into_iter().find(|name| !is_ours(name)) {
-                None => Ok(Before::Directory),
-                Some(found) => Err(DirectoryError::Foreign { directory, found }),
-            },
-        }
+    /// [`DirectoryError::Foreign`] in that case.
+    pub fn refuse_foreign(&self) -> Result<(), DirectoryError> {
+        let found = match self.find()? {
+            Found::Nothing | Found::EmptyDirectory => None,
+            Found::File => Some("a file".to_owned()),
+            Found::Directory => self.list()?.into_iter().find(|name| !is_ours(name)),
+        };
+        found.map_or(Ok(()), |found| Err(self.foreign(&found)))
     }
 
-    /// Where a join writes its files while old data are still here.
-    pub fn joining(&self) -> PathBuf {
-        self.path.join(JOIN_STAGING)
-    }
-
-    /// Whether the directory holds anything besides the lock and an `identity.json` that was not
-    /// written to its end.
-    pub fn holds_anything(&self) -> Result<bool, DirectoryError> {
-        let nothing = [LOCK, &format!("{IDENTITY}.new")];
-        let names = self.list()?;
-        Ok(names.iter().any(|name| !nothing.contains(&name.as_str())))
-    }
-
-    /// Refuses a join without a wipe where a node has left its cluster and no other owns the
-    /// directory since.
+    /// Refuses a directory whose node has left its cluster.
     ///
     /// # Errors
     /// [`DirectoryError::Left`] in that case.
     pub fn refuse_left(&self) -> Result<(), DirectoryError> {
-        let left = self.find(&format!("{LEFT_PREFIX}{IDENTITY}"))?;
-        if self.is_settled()? || left != Found::File {
+        if self.has(IDENTITY)? || !self.has(&format!("{LEFT_PREFIX}{IDENTITY}"))? {
             return Ok(());
         }
-        self.record().map(drop)
+        Err(self.without_identity()?)
     }
 
-    /// Whether a node owns the directory.
+    /// Whether a new cluster would replace nothing of value here. The directory is missing or
+    /// empty, or an earlier creation of a cluster did not commit.
     ///
     /// # Errors
-    /// When the directory cannot be read.
-    pub fn is_settled(&self) -> Result<bool, DirectoryError> {
-        Ok(self.find(IDENTITY)? == Found::File)
-    }
-
-    /// Removes everything that a node kept here. The identity goes first, so that an interrupted
-    /// wipe leaves no directory that looks like a node's.
-    ///
-    /// # Errors
-    /// When a file cannot be removed.
-    pub fn wipe(&self) -> Result<(), DirectoryError> {
-        let identity = self.disk.remove(&self.path.join(IDENTITY));
-        identity.map_err(|error| self.io(error))?;
-        self.remove_all_but_identity()
-    }
-
-    fn remove_all_but_identity(&self) -> Result<(), DirectoryError> {
-        let goes = |name: &String| is_ours(name) && ![LOCK, IDENTITY].contains(&name.as_str());
-        for name in self.list()?.into_iter().filter(goes) {
-            if self.find(&name)? == Found::File {
-                let removed = self.disk.remove(&self.path.join(name));
-                removed.map_err(|error| self.io(error))?;
+    /// When the disk cannot be read.
+    pub fn is_vacant(&self) -> Result<bool, DirectoryError> {
+        let worthless = [Origin::Start, Origin::Bootstrap, Origin::Restore];
+        let worthless = worthless.map(Origin::subdirectory);
+        Ok(match self.find()? {
+            Found::Nothing | Found::EmptyDirectory => true,
+            Found::File => false,
+            Found::Directory => {
+                self.list()?.iter().all(|name| worthless.contains(name))
+                    && staging::committed(self)?.is_none()
             }
-        }
-        Ok(())
+        })
     }
 
-    /// Begins to create a new cluster: locks the directory, which is missing, empty, or
-    /// [unfinished](Self::is_unfinished) and then cleared. It stays unfinished until
-    /// [`write_identity`](Self::write_identity).
+    /// Locks a [vacant](Self::is_vacant) directory for the creation of a cluster.
     ///
     /// # Errors
-    /// When another process uses or has used the directory, or it cannot be written.
-    pub fn begin(&self, founding: Founding) -> Result<Lock, DirectoryError> {
-        let content = founding.encode();
-        let found = self.disk.find(&self.path).map_err(|error| self.io(error))?;
-        if found == Found::Nothing {
+    /// When another process uses or has filled the directory, or it cannot be written.
+    pub fn begin(&self, origin: Origin) -> Result<(Lock, Staging), DirectoryError> {
+        if self.find()? == Found::Nothing {
             // In one step: an empty directory would look like a volume that is not mounted.
-            let disk = &self.disk;
-            let made = disk.create_directory_with(&self.path, IDENTITY, &content);
+            let inner = origin.subdirectory();
+            let made = self.disk.create_directory_with(&self.path, &inner);
             made.map_err(|error| self.io(error))?;
         }
         let lock = self.enter()?;
-        if found == Found::Nothing && self.list()? == [IDENTITY, LOCK] {
-            return Ok(lock);
-        }
-        if self.holds_anything()? && !self.is_unfinished()? {
+        if !self.is_vacant()? {
             return Err(DirectoryError::InUse {
                 directory: self.shown(),
             });
         }
-        // This makes room for the file on a full disk.
-        self.remove_all_but_identity()?;
-        let path = self.path.join(IDENTITY);
-        let written = self.disk.write(&path, &content, Access::Public);
-        written.map_err(|error| self.io(error))?;
-        Ok(lock)
+        Ok((lock, Staging::new(self, origin)))
     }
 
-    /// Whether the creation of a new cluster began here and has not ended.
-    pub fn is_unfinished(&self) -> Result<bool, DirectoryError> {
-        // Nothing is read from a directory without the file.
-        Ok(self.is_settled()? && matches!(self.record(), Err(DirectoryError::Unfinished { .. })))
-    }
-
-    /// Removes what the creation of a cluster has left that did not end.
+    /// Removes what [`Directory::enter`] created, after a command that failed. `before` is what
+    /// [`Directory::find`] returned before that. Nothing happens when the directory has content.
     ///
     /// # Errors
     /// When a file cannot be removed.
-    pub fn clear_unfinished(&self) -> Result<(), DirectoryError> {
-        if self.is_unfinished()? {
-            self.remove_all_but_identity()?;
-            let identity = self.disk.remove(&self.path.join(IDENTITY));
-            identity.map_err(|error| self.io(error))?;
-        }
-        Ok(())
-    }
-
-    /// Removes what [`Directory::enter`] created, after a join that failed. Nothing happens when
-    /// the directory holds anything else.
-    ///
-    /// # Errors
-    /// When a file cannot be removed.
-    pub fn leave_as_found(&self, before: Before) -> Result<(), DirectoryError> {
-        if self.holds_anything()? {
+    pub fn leave_as_found(&self, before: Found) -> Result<(), DirectoryError> {
+        if !self.list()?.is_empty() {
             return Ok(());
         }
         let leave = || -> io::Result<()> {
             self.disk.remove(&self.path.join(LOCK))?;
             match before {
-                Before::Nothing => self.disk.remove_directory(&self.path),
-                Before::Directory => Ok(()),
+                Found::Nothing => self.disk.remove_directory(&self.path),
+                _ => Ok(()),
             }
         };
         leave().map_err(|error| self.io(error))
     }
 
     /// Creates the directory if it is missing, and locks it until the returned lock is dropped.
+    /// Completes an interrupted switch to [committed content](super::staging).
     ///
     /// # Errors
-    /// When another process holds the lock, or the directory cannot be created.
+    /// When another process holds the lock, or the directory cannot be written.
     pub fn enter(&self) -> Result<Lock, DirectoryError> {
-        self.disk
-            .create_directory(&self.path)
-            .map_err(|error| self.io(error))?;
-        self.disk
-            .lock(&self.path.join(LOCK))
-            .map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock => DirectoryError::InUse {
-                    directory: self.shown(),
-                },
-                _ => self.io(error),
-            })
+        let created = self.disk.create_directory(&self.path);
+        let lock = created.and_then(|()| self.disk.lock(&self.path.join(LOCK)));
+        let lock = lock.map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => DirectoryError::InUse {
+                directory: self.shown(),
+            },
+            _ => self.io(error),
+        })?;
+        staging::finish(self)?;
+        Ok(lock)
     }
 
     /// Writes who owns the directory, durably.
@@ -413,31 +363,6 @@ impl Directory {
         let path = self.path.join(IDENTITY);
         let written = self.disk.write(&path, &record.encode(), Access::Public);
         written.map_err(|error| self.io(error))
-    }
-
-    /// Notes that a recovery begins which gives up `lost` members, and returns how many it is in
-    /// all: an interrupted recovery may have removed some from the member table already.
-    ///
-    /// # Errors
-    /// When the note cannot be written. Then nothing may be changed.
-    pub fn begin_recovery(&self, lost: u32) -> Result<u32, DirectoryError> {
-        let before = self.read(RECOVERY)?;
-        let before = before.and_then(|text| String::from_utf8(text).ok()?.parse().ok());
-        let lost = before.unwrap_or(0).max(lost);
-        let (path, text) = (self.path.join(RECOVERY), lost.to_string());
-        let written = self.disk.write(&path, text.as_bytes(), Access::Public);
-        written.map_err(|error| self.io(error))?;
-        Ok(lost)
-    }
-
-    /// Notes that a recovery has replaced everything. This is its last step.
-    ///
-    /// # Errors
-    /// When the note cannot be removed. Then the node does not start, and the recovery has to be
-    /// repeated.
-    pub fn end_recovery(&self) -> Result<(), DirectoryError> {
-        let ended = self.disk.remove(&self.path.join(RECOVERY));
-        ended.map_err(|error| self.io(error))
     }
 
     /// Whether any file of the databases is here.
@@ -466,23 +391,6 @@ impl Directory {
             removed.map_err(|error| self.io(error))?;
         }
         Ok(())
-    }
-
-    /// Removes the log of a node whose data go on without it.
-    ///
-    /// # Errors
-    /// When a file cannot be removed.
-    pub fn remove_log(&self) -> Result<(), DirectoryError> {
-        let remove = || -> io::Result<()> {
-            for name in self.disk.list(&self.path)? {
-                if name.starts_with(LOG_DATABASE) && name != LOG_DATABASE {
-                    self.disk.remove(&self.path.join(name))?;
-                }
-            }
-            // Last, because a new database would take over the write-ahead log of the old one.
-            self.disk.remove(&self.path.join(LOG_DATABASE))
-        };
-        remove().map_err(|error| self.io(error))
     }
 
     /// Keeps the state of a node that leaves as a copy, when the node gives up its log. The

@@ -2,6 +2,8 @@
 
 use rusqlite::{ErrorCode, ffi};
 
+use super::FORMAT;
+
 /// The advice for a node without its database, when the cluster does not work either.
 const WITHOUT_CLUSTER: &str = "If not, keep the directory and run `quorate recover` on the other \
      survivors. Only if there are none, restore a backup into another directory";
@@ -30,17 +32,15 @@ pub enum DatabaseError {
         /// The application id that it should have.
         expected: i32,
     },
-    /// Written by a newer program.
+    /// Written by a program with another format.
     #[error(
-        "{file}: written in format {found} by a newer quorate, this one knows up to {known}. Start the newer version again"
+        "{file}: written in format {found}, and this quorate reads only format {FORMAT}. Nothing was changed. Start the version of quorate that wrote it"
     )]
-    Future {
+    OtherFormat {
         /// The database.
         file: String,
         /// Its format.
         found: i32,
-        /// The newest format that this program knows.
-        known: i32,
     },
     /// The content cannot be trusted.
     #[error(

@@ -5,7 +5,8 @@
 
 use std::io;
 
-use super::node_record::{FORMAT, Founding};
+use super::FORMAT;
+use super::staging::Origin;
 use crate::ids::ClusterId;
 
 /// The advice for data that cannot be started, when the cluster does not work without them either.
@@ -44,25 +45,16 @@ pub enum DirectoryError {
         /// One of its files.
         found: String,
     },
-    /// A join began here and did not end.
+    /// The command that was to fill the directory did not end.
     #[error(
-        "{directory}: a join began here and did not end. Run the same `quorate join` line again: it \
-         continues"
-    )]
-    HalfJoined {
-        /// The directory.
-        directory: String,
-    },
-    /// The creation of a new cluster began here and did not end.
-    #[error(
-        "{directory}: `{}` was interrupted here before it served anybody. Run the same command again, \
-         which begins anew", .founding.command()
+        "{directory}: `quorate {}` was interrupted here before the node served anybody. Run the same \
+         command line again", .origin.command()
     )]
     Unfinished {
         /// The directory.
         directory: String,
-        /// The command that began.
-        founding: Founding,
+        /// The command.
+        origin: Origin,
     },
     /// The directory has files of an identity, but no `identity.json` and no data. The node has
     /// lost everything.
@@ -159,16 +151,16 @@ pub enum DirectoryError {
         /// The damage.
         detail: String,
     },
-    /// A newer program wrote the directory.
+    /// A program with another format wrote the directory.
     #[error(
-        "{file}: written in format {found} by a newer quorate, this one knows up to {FORMAT}. Start \
-         the newer version again"
+        "{file}: written in format {found}, and this quorate reads only format {FORMAT}. Nothing was \
+         changed. Start the version of quorate that wrote it"
     )]
-    Future {
+    OtherFormat {
         /// The file.
         file: String,
         /// Its format.
-        found: u32,
+        found: i32,
     },
     /// The directory's node has left its cluster.
     #[error(
@@ -180,16 +172,6 @@ pub enum DirectoryError {
         directory: String,
         /// The node that owned it.
         name: String,
-    },
-    /// A recovery was interrupted here, so some files belong to the new epoch and some to the old.
-    #[error(
-        "{directory}: a recovery began here and did not end, so this node belongs to neither cluster. \
-         Run the same `quorate recover` command again, which starts over; or put back the copy that \
-         it made ({directory}.before-recovery-…)"
-    )]
-    HalfRecovered {
-        /// The directory.
-        directory: String,
     },
     /// Another process uses the directory.
     #[error("{directory}: another process uses this data directory")]

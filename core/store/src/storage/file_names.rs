@@ -27,10 +27,10 @@ pub const LOCK: &str = "lock";
 pub const RESERVE: &str = "reserve";
 /// Written to measure how long an fsync takes.
 pub const PROBE: &str = "probe";
-/// Present while a recovery replaces other files. The node does not start then.
-pub const RECOVERY: &str = "recovery";
-/// The directory in which `join --wipe` works until the old data may go.
-pub const JOIN_STAGING: &str = "joining";
+/// Prefix of the subdirectories in which commands build new content.
+pub const STAGING: &str = "staging.";
+/// Prefix of the subdirectories in which recoveries keep the old content.
+pub const BEFORE_RECOVERY: &str = "before-recovery-";
 /// The directory of the admin socket.
 pub const ADMIN: &str = "admin";
 /// Prefix of the files that a node keeps after it has left its cluster.
@@ -56,8 +56,8 @@ pub fn is_ours(name: &str) -> bool {
         LOCK,
         RESERVE,
         PROBE,
-        RECOVERY,
-        JOIN_STAGING,
+        STAGING,
+        BEFORE_RECOVERY,
         ADMIN,
         LEFT_PREFIX,
     ];

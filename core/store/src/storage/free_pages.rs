@@ -1,15 +1,14 @@
 //! Free pages of a database, and how they go back to the file system.
 //!
 //! SQLite keeps the pages of deleted rows for later rows, so a database file never shrinks by
-//! itself. [`give_back`] makes it shrink, in one of two ways:
+//! itself. It is made to shrink in one of two ways:
 //!
-//! * **In steps**, where the database was created with `auto_vacuum = INCREMENTAL`
-//!   ([`Layout::shrinks_in_steps`]). A step moves [`STEP_PAGES`] pages from the end of the file
-//!   into
-//!   free pages, so it needs a few MiB of disk, whatever the size of the database.
-//! * **At once**, for every other database. SQLite has no way to shrink such a file in steps, so
-//!   `VACUUM` writes the whole content anew, which needs room for it. A database that should shrink
-//!   in steps does so from then on.
+//! * **In steps** ([`give_back`]), if the database was created with `auto_vacuum = INCREMENTAL`
+//!   ([`Layout::shrinks_in_steps`](super::sqlite::Layout::shrinks_in_steps)). A step moves
+//!   [`STEP_PAGES`] pages from the end of the file into free pages. It needs a few MiB of disk,
+//!   whatever the size of the database.
+//! * **At once** ([`rewrite`]), for a small database. `VACUUM` writes the whole content anew, which
+//!   needs memory and disk space for it.
 //!
 //! The space is back when a checkpoint has cut the file, so each call ends with one.
 
@@ -17,20 +16,15 @@ use rusqlite::{Connection, ErrorCode};
 
 use super::connection::DatabaseConnection;
 use super::database_error::DatabaseError;
-use super::sqlite::Layout;
 
 /// Pages that one step moves.
 const STEP_PAGES: u32 = 1024;
 /// Fewer free bytes are kept for later rows.
 const WORTHWHILE_BYTES: u64 = 1 << 20;
-/// A database with more content is written anew through a temporary file instead of memory.
-const IN_MEMORY_BYTES: u64 = 16 << 20;
-/// Disk space that a rewrite needs besides that for the content.
+/// Disk space that a copy needs besides that for the content.
 const MARGIN_BYTES: u64 = 4 << 20;
-/// A file is rewritten only if at least one page in so many is free.
+/// A file is rewritten only if at least one page in this many is free.
 const WORTHWHILE_PART: u64 = 8;
-/// SQLite's number for `auto_vacuum = INCREMENTAL`.
-const INCREMENTAL: u64 = 2;
 
 /// Whether [`give_back`] has more to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,20 +33,18 @@ pub enum Shrink {
     More,
     /// The file is about as small as it can be.
     Done,
-    /// The content has to be written anew, which needs this number of bytes of disk.
-    NeedsRoom(u64),
 }
 
 /// Pages of a database file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Pages {
+pub(super) struct Pages {
     bytes_each: u64,
     all: u64,
     free: u64,
 }
 
 impl Pages {
-    fn read(connection: &Connection) -> rusqlite::Result<Self> {
+    pub(super) fn read(connection: &Connection) -> rusqlite::Result<Self> {
         Ok(Self {
             bytes_each: number(connection, "page_size")?,
             all: number(connection, "page_count")?,
@@ -64,56 +56,51 @@ impl Pages {
         self.free * self.bytes_each
     }
 
-    fn used_bytes(self) -> u64 {
-        self.all.saturating_sub(self.free) * self.bytes_each
-    }
-
-    /// Disk space that `VACUUM` needs: the write-ahead log takes the content once, and a temporary
-    /// file takes it a second time if it is too large for memory.
-    fn bytes_to_rewrite(self) -> u64 {
-        let used = self.used_bytes();
-        let copies = if used > IN_MEMORY_BYTES { 2 } else { 1 };
-        used * copies + MARGIN_BYTES
+    /// Disk space that a second copy of the content needs.
+    pub(super) fn bytes_to_copy(self) -> u64 {
+        self.all.saturating_sub(self.free) * self.bytes_each + MARGIN_BYTES
     }
 }
 
-/// Gives some free pages back to the file system. `room` is how many bytes of disk this may take
-/// for a while; a step of a database that shrinks in steps is always allowed.
+/// Gives some free pages of a database that shrinks in steps back to the file system.
 ///
 /// # Errors
 /// When SQLite cannot write. Nothing is lost then, but unless the disk was merely full, the
 /// database may not be written any more.
-pub fn give_back(
+pub fn give_back(connection: &DatabaseConnection) -> Result<Shrink, DatabaseError> {
+    shrink(connection, |_| true, move_pages)
+}
+
+/// Writes a database anew without its free pages, if that takes at most `room` bytes of disk.
+///
+/// # Errors
+/// Those of [`give_back`].
+pub fn rewrite(connection: &DatabaseConnection, room: u64) -> Result<Shrink, DatabaseError> {
+    let pays =
+        |pages: Pages| pages.free >= pages.all / WORTHWHILE_PART && pages.bytes_to_copy() <= room;
+    shrink(connection, pays, vacuum)
+}
+
+fn shrink(
     connection: &DatabaseConnection,
-    layout: &Layout,
-    room: u64,
+    pays: impl FnOnce(Pages) -> bool,
+    step: fn(&Connection) -> rusqlite::Result<()>,
 ) -> Result<Shrink, DatabaseError> {
     connection.check_writable()?;
-    shrink(connection, layout, room).map_err(|error| {
+    let shrunk = Pages::read(connection).and_then(|pages| {
+        if pages.free_bytes() < WORTHWHILE_BYTES || !pays(pages) {
+            return Ok(Shrink::Done);
+        }
+        step(connection)?;
+        // With a reader in the way this cuts nothing, and the next checkpoint does.
+        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(Shrink::More))
+    });
+    shrunk.map_err(|error| {
         if error.sqlite_error_code() != Some(ErrorCode::DiskFull) {
             connection.forbid_writes(&error);
         }
         connection.error(error)
     })
-}
-
-fn shrink(connection: &Connection, layout: &Layout, room: u64) -> rusqlite::Result<Shrink> {
-    let pages = Pages::read(connection)?;
-    if pages.free_bytes() < WORTHWHILE_BYTES {
-        return Ok(Shrink::Done);
-    }
-    if number(connection, "auto_vacuum")? == INCREMENTAL {
-        move_pages(connection)?;
-    } else if pages.free < pages.all / WORTHWHILE_PART {
-        return Ok(Shrink::Done);
-    } else if pages.bytes_to_rewrite() > room {
-        return Ok(Shrink::NeedsRoom(pages.bytes_to_rewrite()));
-    } else {
-        write_anew(connection, layout)?;
-    }
-    // With a reader in the way this cuts nothing, and the next checkpoint does.
-    connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
-    Ok(Shrink::More)
 }
 
 fn move_pages(connection: &Connection) -> rusqlite::Result<()> {
@@ -124,15 +111,8 @@ fn move_pages(connection: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Writes every page of the database anew, in one transaction.
-pub(super) fn write_anew(connection: &Connection, layout: &Layout) -> rusqlite::Result<()> {
-    if layout.shrinks_in_steps {
-        // Takes effect with the VACUUM.
-        connection.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
-    }
-    let in_memory = Pages::read(connection)?.used_bytes() <= IN_MEMORY_BYTES;
-    let store = if in_memory { "MEMORY" } else { "FILE" };
-    connection.pragma_update(None, "temp_store", store)?;
+fn vacuum(connection: &Connection) -> rusqlite::Result<()> {
+    connection.pragma_update(None, "temp_store", "MEMORY")?;
     let written = connection.execute_batch("VACUUM");
     connection.pragma_update(None, "temp_store", "DEFAULT")?;
     written
@@ -145,12 +125,12 @@ fn number(connection: &Connection, pragma: &str) -> rusqlite::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::sqlite::{Databases, OpenMode, Synchronous};
+    use crate::storage::sqlite::{Databases, Layout, OpenMode, Synchronous};
 
     const STEPS: Layout = Layout {
         file: "some.db",
         application_id: 0x7177_7432,
-        formats: &["CREATE TABLE thing (id INTEGER PRIMARY KEY, value BLOB NOT NULL)"],
+        tables: "CREATE TABLE thing (id INTEGER PRIMARY KEY, value BLOB NOT NULL)",
         page_bytes: 4096,
         cache_kib: 1024,
         statements: 8,
@@ -159,9 +139,9 @@ mod tests {
         shrinks_in_steps: true,
         page_checksums: true,
     };
-    /// As databases were created before they could shrink in steps.
-    const OLD: Layout = Layout {
+    const AT_ONCE: Layout = Layout {
         shrinks_in_steps: false,
+        page_checksums: false,
         ..STEPS
     };
     const ROWS: i64 = 20;
@@ -203,7 +183,7 @@ mod tests {
         fill_and_delete(&connection);
         assert!(file_mib(&directory) >= 40);
         let mut sizes = vec![file_mib(&directory)];
-        while give_back(&connection, &STEPS, 0).unwrap() == Shrink::More {
+        while give_back(&connection).unwrap() == Shrink::More {
             sizes.push(file_mib(&directory));
         }
         assert!(sizes.len() > 5, "{sizes:?}");
@@ -213,10 +193,10 @@ mod tests {
     }
 
     #[test]
-    fn older_file_takes_new_rows_without_growing() {
+    fn free_pages_take_new_rows_without_growth() {
         let directory = tempfile::tempdir().unwrap();
-        fill_and_delete(&open(&directory, &OLD));
-        let connection = open(&directory, &STEPS);
+        let connection = open(&directory, &AT_ONCE);
+        fill_and_delete(&connection);
         // SQLite answers "disk full" beyond this, as on a disk without room.
         let pages = Pages::read(&connection).unwrap().all;
         let limited = connection.pragma_update(None, "max_page_count", pages);
@@ -227,22 +207,15 @@ mod tests {
     }
 
     #[test]
-    fn older_file_is_written_anew_once_when_there_is_room_and_shrinks_in_steps_from_then_on() {
+    fn file_is_rewritten_only_when_there_is_room() {
         let directory = tempfile::tempdir().unwrap();
-        let connection = open(&directory, &OLD);
+        let connection = open(&directory, &AT_ONCE);
         fill_and_delete(&connection);
-        drop(connection);
-        let connection = open(&directory, &STEPS);
-        let Shrink::NeedsRoom(bytes) = give_back(&connection, &STEPS, 0).unwrap() else {
-            panic!("a rewrite needs room");
-        };
+        assert_eq!(rewrite(&connection, 5 << 20).unwrap(), Shrink::Done);
         assert!(file_mib(&directory) >= 40, "nothing was done");
-        let given = give_back(&connection, &STEPS, bytes).unwrap();
-        assert_eq!(given, Shrink::More);
+        assert_eq!(rewrite(&connection, 7 << 20).unwrap(), Shrink::More);
         assert!(file_mib(&directory) <= 3);
         assert_eq!(rows(&connection), 1);
-        assert_eq!(number(&connection, "auto_vacuum").unwrap(), INCREMENTAL);
-        let done = give_back(&connection, &STEPS, 0).unwrap();
-        assert_eq!(done, Shrink::Done);
+        assert_eq!(rewrite(&connection, 7 << 20).unwrap(), Shrink::Done);
     }
 }

@@ -12,6 +12,7 @@
 //! | `database_error.rs` | errors of a database |
 //! | `file_names.rs` | the name of every file in the data directory |
 //! | `data_dir.rs` | the data directory: who owns it, and whether a node may start on it |
+//! | `staging.rs` | how a data directory gets new content: all of it or none |
 //! | `node_record.rs` | the content of `identity.json` |
 //! | `directory_error.rs` | why a node does not start on a directory |
 //! | `disk_space.rs` | whether the disk has room for writes |
@@ -29,26 +30,14 @@
 //! | `identity.json`, if it names a node | everything else: other directories belong to no node |
 //! | `identity.json`, `holds_log` | `log.db` and `state.db` |
 //! | `members.view` | `node.key` and `node.crt` |
-//! | `recovery` | nothing; while it exists the node does not start |
 //!
-//! * **First start of a cluster, and `restore`:** the directory is created together with an
-//!   `identity.json` that names the command and no node; keys, certificates and view; the
-//!   databases; then `identity.json` names the node. The same command repeated removes what an
-//!   interrupted one has left, and begins anew.
-//! * **Join:** `join-attempt.json`, which holds the id and the key, so that a repeated join is the
-//!   same node for the cluster; `node.key`; `node.crt`; `members.view`; then the attempt is removed
-//!   and `identity.json` written.
-//! * **Join over old data (`--wipe`):** the join writes to `joining/`, and the old data stay until
-//!   the cluster has admitted the node. Then the old files are removed, `identity.json` first; the
-//!   new ones are written to their place; `joining/` is removed, its view first; `identity.json` is
-//!   written. Each step can be repeated.
+//! * **First start, restore, join and recovery** build their files in a subdirectory, and commit
+//!   them with `identity.json` ([`staging`]).
 //! * **A spare becomes a standby:** the databases are created, then `holds_log` is set. A voter or
 //!   standby that becomes a spare clears `holds_log` and then deletes them. A log that is missing
 //!   although `holds_log` is set was therefore lost by accident, and the node does not start.
 //! * **Leaving the cluster:** `identity.json` is renamed to `left.identity.json`, the state is
 //!   renamed likewise and stays as a copy, and the log is deleted.
-//! * **Recovery from a lost quorum:** `recovery` is written before anything changes and removed
-//!   after everything has.
 
 mod checkpoint;
 mod connection;
@@ -61,5 +50,10 @@ pub mod free_pages;
 mod node_record;
 mod page_checksums;
 pub mod sqlite;
+pub mod staging;
 mod vfs;
 mod wal_scan;
+
+/// The format of a data directory: its layout, `identity.json` and both databases. A file with
+/// another format number is refused.
+const FORMAT: i32 = 1;

@@ -1,10 +1,7 @@
-//! The content of `identity.json`: which node of which cluster a data directory belongs to, or that
-//! a new cluster is being created there.
+//! The content of `identity.json`: which node of which cluster a data directory belongs to.
 
+use super::FORMAT;
 use crate::ids::{ClusterId, Epoch, Identity, LogIndex, NodeId};
-
-/// The layout of the directory and of `identity.json` that this program writes.
-pub(super) const FORMAT: u32 = 1;
 
 /// The node to which a data directory belongs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,70 +21,32 @@ pub struct NodeRecord {
     pub outdated: bool,
 }
 
-/// A command that creates a new cluster. Until it has ended, `identity.json` names the command and
-/// no node. A start begins anew only where the same command was interrupted. Otherwise it could
-/// serve an empty store where the data of a file were to be, or where a volume is not mounted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Founding {
-    /// The first start of a node.
-    Start,
-    /// The same in a directory that existed and was empty.
-    Bootstrap,
-    /// `quorate restore`.
-    Restore,
-}
-
-impl Founding {
-    /// The command as it is typed.
-    pub(super) fn command(self) -> &'static str {
-        match self {
-            Self::Start => "quorate start",
-            Self::Bootstrap => "quorate start --bootstrap",
-            Self::Restore => "quorate restore",
-        }
-    }
-
-    /// Reads the content of `identity.json`. `None` if no such command has written it.
-    pub(super) fn decode(content: &[u8]) -> Option<Self> {
-        let mut all = [Self::Start, Self::Bootstrap, Self::Restore].into_iter();
-        all.find(|founding| founding.encode() == content)
-    }
-
-    /// The content of `identity.json`.
-    pub(super) fn encode(self) -> Vec<u8> {
-        format!("{{\"unfinished\": \"{}\"}}\n", self.command()).into_bytes()
-    }
-}
-
 /// `identity.json` as it is stored. Ids are strings, because JSON numbers lose the last digits of
 /// 64 bits.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct IdentityFile {
-    format: u32,
-    #[serde(default)]
+    format: i32,
     cluster: String,
-    #[serde(default)]
     epoch: u64,
-    #[serde(default)]
     node: String,
-    #[serde(default)]
     name: String,
-    /// Never left out. A node without a log deletes what is left of one.
-    #[serde(default)]
-    holds_log: Option<bool>,
-    #[serde(default)]
+    holds_log: bool,
     elects_from: u64,
-    #[serde(default)]
     outdated: bool,
-    /// Covers everything else. Files of the first versions have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    checksum: Option<u32>,
+    /// Covers the other fields.
+    checksum: u32,
+}
+
+/// The field that `identity.json` has in every format.
+#[derive(serde::Deserialize)]
+struct Header {
+    format: i32,
 }
 
 impl IdentityFile {
     fn expected_checksum(&self) -> u32 {
         let rest = Self {
-            checksum: None,
+            checksum: 0,
             ..self.clone()
         };
         crc32fast::hash(&serde_json::to_vec(&rest).expect("strings and numbers"))
@@ -99,27 +58,36 @@ impl IdentityFile {
 pub(super) enum RecordError {
     /// It is damaged, for this reason.
     Damaged(String),
-    /// A newer program wrote it, in this format.
-    Newer(u32),
+    /// It has this format, which is not ours.
+    OtherFormat(i32),
 }
 
 impl NodeRecord {
+    /// The record of a node whose directory has just been filled.
+    #[must_use]
+    pub fn new(identity: Identity, name: &str, holds_log: bool) -> Self {
+        Self {
+            identity,
+            name: name.to_owned(),
+            holds_log,
+            elects_from: LogIndex(0),
+            outdated: false,
+        }
+    }
+
     /// Reads the content of `identity.json`.
     pub(super) fn decode(content: &[u8]) -> Result<Self, RecordError> {
         if content.is_empty() {
             return Err(RecordError::Damaged("the file is empty".to_owned()));
         }
-        let file: IdentityFile = serde_json::from_slice(content)
-            .map_err(|error| RecordError::Damaged(error.to_string()))?;
-        if file.format > FORMAT {
-            return Err(RecordError::Newer(file.format));
+        let damaged = |error: serde_json::Error| RecordError::Damaged(error.to_string());
+        let Header { format } = serde_json::from_slice(content).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(RecordError::OtherFormat(format));
         }
-        let damaged = |detail: &str| RecordError::Damaged(detail.to_owned());
-        if file
-            .checksum
-            .is_some_and(|checksum| checksum != file.expected_checksum())
-        {
-            return Err(damaged("the file is not as it was written"));
+        let file: IdentityFile = serde_json::from_slice(content).map_err(damaged)?;
+        if file.checksum != file.expected_checksum() {
+            return Err(RecordError::Damaged("it fails its checksum".to_owned()));
         }
         let id = |text: &str| match u64::from_str_radix(text, 16) {
             Ok(id) if id != 0 => Ok(id),
@@ -132,9 +100,7 @@ impl NodeRecord {
                 node: NodeId(id(&file.node)?),
             },
             name: file.name,
-            holds_log: file
-                .holds_log
-                .ok_or_else(|| damaged("holds_log is missing"))?,
+            holds_log: file.holds_log,
             elects_from: LogIndex(file.elects_from),
             outdated: file.outdated,
         })
@@ -148,19 +114,13 @@ impl NodeRecord {
             epoch: self.identity.epoch.0,
             node: self.identity.node.to_string(),
             name: self.name.clone(),
-            holds_log: Some(self.holds_log),
+            holds_log: self.holds_log,
             elects_from: self.elects_from.0,
             outdated: self.outdated,
-            checksum: None,
+            checksum: 0,
         };
-        file.checksum = Some(file.expected_checksum());
+        file.checksum = file.expected_checksum();
         serde_json::to_vec_pretty(&file).expect("strings and numbers")
-    }
-
-    /// The name in a record that need not be whole; empty when it has none.
-    pub(super) fn name_in(content: &[u8]) -> String {
-        let file = serde_json::from_slice::<IdentityFile>(content);
-        file.map(|file| file.name).unwrap_or_default()
     }
 }
 
@@ -199,9 +159,9 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(damage(b""), "the file is empty");
-        assert!(damage(br#"{"format": 1}"#).contains("is not an id"));
+        assert!(damage(br#"{"format": 1}"#).contains("missing field"));
         assert!(damage(b"{").contains("line 1"));
         let newer = br#"{"format": 2, "something": "else"}"#;
-        assert_eq!(NodeRecord::decode(newer), Err(RecordError::Newer(2)));
+        assert_eq!(NodeRecord::decode(newer), Err(RecordError::OtherFormat(2)));
     }
 }

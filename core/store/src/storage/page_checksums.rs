@@ -19,9 +19,9 @@
 //! SQLite can therefore read these files, recover the log and run a checkpoint. A page that another
 //! program has changed counts as damaged.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Bytes that are reserved at the end of each page. No single bit turns this number into 0.
+/// Bytes that are reserved at the end of each page.
 pub(super) const RESERVED_BYTES: u8 = 12;
 /// The beginning of the first page, and of no other page.
 const HEADER: &[u8] = b"SQLite format 3\0";
@@ -46,9 +46,6 @@ pub(super) struct DamagedPage;
 pub(super) struct PageChecksums {
     page_bytes: usize,
     damaged: DamagedPages,
-    /// From the first page, which SQLite reads before any other. It is 0 in a database that was
-    /// created without checksums.
-    reserved: AtomicU8,
     in_checkpoint: AtomicBool,
 }
 
@@ -57,7 +54,6 @@ impl PageChecksums {
         Self {
             page_bytes: usize::try_from(page_bytes).expect("a page fits into memory"),
             damaged,
-            reserved: AtomicU8::new(0),
             in_checkpoint: AtomicBool::new(false),
         }
     }
@@ -70,19 +66,21 @@ impl PageChecksums {
     /// Checks what was read, if it is a page. SQLite gets zeros in place of the checksum, so that
     /// damage there does not get into the sums of the write-ahead log.
     pub(super) fn check(&self, bytes: &mut [u8]) -> Result<(), DamagedPage> {
-        let reserved = self.reserved_in(bytes);
-        if reserved != 0 && self.damaged == DamagedPages::Refuse && !is_intact(bytes) {
+        if !self.is_page(bytes) {
+            return Ok(());
+        }
+        // Without reserved bytes, a checksum would overwrite the content of each page.
+        let has_no_room = bytes.starts_with(HEADER) && bytes[RESERVED_AT] != RESERVED_BYTES;
+        if has_no_room || (self.damaged == DamagedPages::Refuse && !is_intact(bytes)) {
             return Err(DamagedPage);
         }
-        if reserved == RESERVED_BYTES {
-            bytes[self.page_bytes - usize::from(RESERVED_BYTES)..].fill(0);
-        }
+        bytes[self.page_bytes - usize::from(RESERVED_BYTES)..].fill(0);
         Ok(())
     }
 
     /// The bytes to write. A page is copied to `buffer` and gets its checksum there.
     pub(super) fn seal<'b>(&self, bytes: &'b [u8], buffer: &'b mut Vec<u8>) -> &'b [u8] {
-        if self.reserved_in(bytes) != RESERVED_BYTES {
+        if !self.is_page(bytes) {
             return bytes;
         }
         let (content, _) = split(bytes);
@@ -92,15 +90,9 @@ impl PageChecksums {
         buffer
     }
 
-    /// How many of these bytes are reserved; 0 if they are no page, or a checkpoint copies them.
-    fn reserved_in(&self, bytes: &[u8]) -> u8 {
-        if bytes.len() != self.page_bytes || self.in_checkpoint.load(Ordering::Relaxed) {
-            return 0;
-        }
-        if bytes.starts_with(HEADER) {
-            self.reserved.store(bytes[RESERVED_AT], Ordering::Relaxed);
-        }
-        self.reserved.load(Ordering::Relaxed)
+    /// Whether these bytes are a page, and no checkpoint copies them.
+    fn is_page(&self, bytes: &[u8]) -> bool {
+        bytes.len() == self.page_bytes && !self.in_checkpoint.load(Ordering::Relaxed)
     }
 }
 
@@ -137,7 +129,7 @@ mod tests {
     const CHECKED: Layout = Layout {
         file: "some.db",
         application_id: 0x7177_7433,
-        formats: &["CREATE TABLE thing (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID"],
+        tables: "CREATE TABLE thing (name TEXT PRIMARY KEY, value BLOB) WITHOUT ROWID",
         page_bytes: 512,
         cache_kib: 64,
         statements: 8,
@@ -146,8 +138,7 @@ mod tests {
         shrinks_in_steps: true,
         page_checksums: true,
     };
-    /// As databases were created before their pages had checksums.
-    const OLD: Layout = Layout {
+    const UNCHECKED: Layout = Layout {
         page_checksums: false,
         ..CHECKED
     };
@@ -269,39 +260,51 @@ mod tests {
     }
 
     #[test]
-    fn database_without_checksums_is_read_and_written_as_before() {
-        let Written { directory, writer } = Written::new(&OLD);
-        drop(writer);
-        let writer = open(&Databases::new(directory.path(), None), &CHECKED);
-        let more = "INSERT INTO thing VALUES ('more', randomblob(1200)); VACUUM";
-        writer.execute_batch(more).unwrap();
-        let written = Written { directory, writer };
+    fn database_without_room_for_checksums_is_refused_even_as_the_last_copy() {
+        let written = Written::new(&UNCHECKED);
         written.checkpoint();
-        assert_eq!(written.bytes("some.db")[RESERVED_AT], 0);
-        written.check().unwrap();
-        assert_eq!(rows(&written.writer), 3);
+        let last_copy = written.databases().accepting_damaged_pages();
+        for databases in [written.databases(), last_copy] {
+            let refused = databases.writer(&CHECKED, Synchronous::Normal, OpenMode::MustExist);
+            let refused = refused.unwrap_err();
+            assert!(
+                matches!(refused, DatabaseError::Corrupt { .. }),
+                "{refused}"
+            );
+        }
     }
 
     #[test]
-    fn repair_keeps_the_rows_of_a_damaged_page_and_leaves_an_intact_database_alone() {
+    fn copy_has_the_rows_of_a_damaged_page_and_valid_checksums() {
         let written = Written::new(&CHECKED);
         written.checkpoint();
-        assert!(!written.databases().repair(&CHECKED).unwrap());
-        // The middle of the table's page, which is the third, is not used.
-        written.flip("some.db", 2 * 512 + 100);
-        assert!(written.check().is_err());
-        assert!(written.databases().repair(&CHECKED).unwrap());
-        written.check().unwrap();
-        assert_eq!(rows(&written.databases().reader(&CHECKED).unwrap()), 2);
+        for is_damaged in [false, true] {
+            if is_damaged {
+                // The middle of the table's page, which is the third, is not used.
+                written.flip("some.db", 2 * 512 + 100);
+            }
+            let directory = tempfile::tempdir().unwrap();
+            let target = Databases::new(directory.path(), None);
+            let found = written.databases().copy_to(&CHECKED, &target).unwrap();
+            assert_eq!(found, is_damaged);
+            assert_eq!(written.check().is_err(), is_damaged, "the source stays");
+            let copy = open(&target, &CHECKED);
+            quick_check(&copy, CHECKED.file).unwrap();
+            assert_eq!(rows(&copy), 2);
+            let mode = copy.pragma_query_value(None, "auto_vacuum", |row| row.get::<_, i64>(0));
+            assert_eq!(mode.unwrap(), 2, "it shrinks in steps");
+        }
     }
 
     #[test]
-    fn repair_fails_when_the_pages_make_no_tree() {
+    fn copy_fails_when_the_pages_make_no_tree() {
         let written = Written::new(&CHECKED);
         written.checkpoint();
         written.flip("some.db", 2 * 512);
         let damaged = written.bytes("some.db");
-        let failed = written.databases().repair(&CHECKED).unwrap_err();
+        let directory = tempfile::tempdir().unwrap();
+        let target = Databases::new(directory.path(), None);
+        let failed = written.databases().copy_to(&CHECKED, &target).unwrap_err();
         assert!(matches!(failed, DatabaseError::Corrupt { .. }), "{failed}");
         assert_eq!(written.bytes("some.db"), damaged, "it is evidence");
     }

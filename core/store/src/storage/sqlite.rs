@@ -48,11 +48,12 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
+use super::FORMAT;
 pub use super::checkpoint::{Checkpoint, Checkpointer};
 pub use super::connection::{DatabaseConnection, quick_check, set_synchronous};
 use super::connection::{FileUse, Registration};
 pub use super::database_error::DatabaseError;
-use super::free_pages::write_anew;
+use super::free_pages::Pages;
 use super::page_checksums::{DamagedPages, PageChecksums};
 use super::vfs::{ChecksumVfs, reserve_checksums};
 use super::wal_scan::hole;
@@ -78,9 +79,8 @@ pub struct Layout {
     /// Written to the header of the file, so that a file of another program is not mistaken for
     /// ours.
     pub application_id: i32,
-    /// `formats[n]` is the SQL that migrates a database from format `n` to `n + 1`. An empty file
-    /// has format 0, and the number of elements is the format that this program writes.
-    pub formats: &'static [&'static str],
+    /// The SQL that creates the tables in an empty file.
+    pub tables: &'static str,
     /// Size of a page in bytes. It is fixed when the file is created.
     pub page_bytes: u32,
     /// Size of the writer's page cache. A reader gets a quarter of it.
@@ -95,8 +95,7 @@ pub struct Layout {
     /// Whether the file can give free pages back in small steps. Each commit that takes a new page
     /// then writes one page more, so this pays for large databases only.
     pub shrinks_in_steps: bool,
-    /// Whether each page ends with a checksum, which is checked when the page is read. A file that
-    /// was created without them stays so.
+    /// Whether each page ends with a checksum, which is checked when the page is read.
     pub page_checksums: bool,
 }
 
@@ -144,13 +143,13 @@ impl Databases {
         }
     }
 
-    /// Writes a database anew if a page fails its checksum, and answers whether it did. The rows
-    /// are copied as they are, so only their own checksums can still tell a damaged one. Reads the
-    /// whole file, and needs free disk space of twice its content to write it.
+    /// Copies the rows of a database to a new file among `target`, durably, and returns whether a
+    /// page failed its checksum. The copy has valid checksums in all pages, so only the checksum of
+    /// a row can still reveal damage there.
     ///
     /// # Errors
-    /// When the pages make no trees, or the disk fails or is full. Nothing has changed then.
-    pub fn repair(&self, layout: &Layout) -> Result<bool, DatabaseError> {
+    /// When the pages make no trees, or the disk fails or is full. The source never changes.
+    pub fn copy_to(&self, layout: &Layout, target: &Self) -> Result<bool, DatabaseError> {
         let checked = |damaged_pages| {
             let databases = Self {
                 damaged_pages,
@@ -160,13 +159,24 @@ impl Databases {
             quick_check(&connection, &self.path(layout.file))?;
             Ok(connection)
         };
-        match checked(DamagedPages::Refuse) {
-            Err(DatabaseError::Corrupt { .. }) => {}
-            intact_or_failed => return intact_or_failed.map(|_| false),
-        }
-        let connection = checked(DamagedPages::Accept)?;
-        write_anew(&connection, layout).map_err(|error| connection.error(error))?;
-        Ok(true)
+        let (connection, is_damaged) = match checked(DamagedPages::Refuse) {
+            Err(DatabaseError::Corrupt { .. }) => (checked(DamagedPages::Accept)?, true),
+            intact_or_failed => (intact_or_failed?, false),
+        };
+        let copy = target.path(layout.file);
+        let copied = connection.execute("VACUUM INTO ?1", [&copy]);
+        copied.map_err(|error| DatabaseError::new(&copy, error))?;
+        Ok(is_damaged)
+    }
+
+    /// The free disk space that [`copy_to`](Self::copy_to) needs, in bytes.
+    ///
+    /// # Errors
+    /// When the database cannot be opened.
+    pub fn bytes_to_copy(&self, layout: &Layout) -> Result<u64, DatabaseError> {
+        let connection = self.writer(layout, Synchronous::Full, OpenMode::MustExist)?;
+        let pages = Pages::read(&connection).map_err(|error| connection.error(error))?;
+        Ok(pages.bytes_to_copy())
     }
 
     /// The directory of the files.
@@ -243,7 +253,7 @@ impl Databases {
         Ok(bytes)
     }
 
-    /// Opens the only connection that writes to a database, and migrates an older format.
+    /// Opens the only connection that writes to a database.
     pub fn writer(
         &self,
         layout: &Layout,
@@ -286,7 +296,7 @@ impl Databases {
         connection
             .pragma_update(None, "journal_size_limit", layout.wal_bytes)
             .map_err(sql)?;
-        lift(&connection, layout).map_err(sql)?;
+        create_tables(&connection, layout).map_err(sql)?;
         if layout.synced {
             connection
                 .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))
@@ -362,7 +372,6 @@ impl Databases {
             header("user_version")?,
             header("schema_version")?,
         );
-        let known = newest_format(layout);
         let fresh = found == 0 && format == 0 && tables == 0;
         if fresh && mode == OpenMode::MustExist {
             // The file is empty: its creator died before it made the tables.
@@ -375,11 +384,10 @@ impl Databases {
                 expected: layout.application_id,
             });
         }
-        if format > known {
-            return Err(DatabaseError::Future {
+        if format != FORMAT && !fresh {
+            return Err(DatabaseError::OtherFormat {
                 file,
                 found: format,
-                known,
             });
         }
         Ok(())
@@ -390,20 +398,16 @@ fn is_empty(connection: &Connection) -> rusqlite::Result<bool> {
     connection.pragma_query_value(None, "page_count", |row| Ok(row.get::<_, i64>(0)? == 0))
 }
 
-fn newest_format(layout: &Layout) -> i32 {
-    i32::try_from(layout.formats.len()).expect("formats are added by hand")
-}
-
-/// Runs the missing migrations. Each is one transaction together with its version number, so a
-/// crash leaves one format or the other.
-fn lift(connection: &Connection, layout: &Layout) -> rusqlite::Result<()> {
+/// Creates the tables of a new database, in one transaction together with its format number.
+fn create_tables(connection: &Connection, layout: &Layout) -> rusqlite::Result<()> {
     let format: i32 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
-    for next in format + 1..=newest_format(layout) {
-        let step = layout.formats[usize::try_from(next - 1).expect("counts from one")];
-        let id = layout.application_id;
-        connection.execute_batch(&format!("BEGIN IMMEDIATE; {step}; PRAGMA application_id = {id}; PRAGMA user_version = {next}; COMMIT"))?;
+    if format == FORMAT {
+        return Ok(());
     }
-    Ok(())
+    let (tables, id) = (layout.tables, layout.application_id);
+    connection.execute_batch(&format!(
+        "BEGIN IMMEDIATE; {tables}; PRAGMA application_id = {id}; PRAGMA user_version = {FORMAT}; COMMIT"
+    ))
 }
 
 #[cfg(test)]
@@ -414,7 +418,7 @@ mod tests {
     const ONE: Layout = Layout {
         file: "one.db",
         application_id: 0x7177_7431,
-        formats: &["CREATE TABLE thing (id INTEGER PRIMARY KEY)"],
+        tables: "CREATE TABLE thing (id INTEGER PRIMARY KEY)",
         page_bytes: 4096,
         cache_kib: 256,
         statements: 8,
@@ -422,13 +426,6 @@ mod tests {
         synced: false,
         shrinks_in_steps: false,
         page_checksums: false,
-    };
-    const TWO: Layout = Layout {
-        formats: &[
-            ONE.formats[0],
-            "ALTER TABLE thing ADD COLUMN word TEXT NOT NULL DEFAULT 'old'",
-        ],
-        ..ONE
     };
 
     fn databases(dir: &tempfile::TempDir) -> Databases {
@@ -463,51 +460,19 @@ mod tests {
     }
 
     #[test]
-    fn an_older_format_is_lifted_and_keeps_its_rows() {
-        let dir = tempfile::tempdir().unwrap();
-        let old = databases(&dir)
-            .writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing)
-            .unwrap();
-        old.execute("INSERT INTO thing VALUES (7)", []).unwrap();
-        drop(old);
-        let new = databases(&dir)
-            .writer(&TWO, Synchronous::Full, OpenMode::MustExist)
-            .unwrap();
-        let row: (i64, String) = new
-            .query_row("SELECT id, word FROM thing", [], |row| {
-                Ok((row.get(0)?, row.get(1)?))
-            })
-            .unwrap();
-        assert_eq!(row, (7, "old".to_owned()));
-    }
-
-    #[test]
-    fn a_newer_format_is_refused_by_writer_and_reader() {
-        let dir = tempfile::tempdir().unwrap();
-        drop(
-            databases(&dir)
-                .writer(&TWO, Synchronous::Full, OpenMode::CreateIfMissing)
-                .unwrap(),
-        );
-        let refused = databases(&dir)
-            .writer(&ONE, Synchronous::Full, OpenMode::MustExist)
-            .unwrap_err();
-        assert!(
-            matches!(
-                refused,
-                DatabaseError::Future {
-                    found: 2,
-                    known: 1,
-                    ..
-                }
-            ),
-            "{refused}"
-        );
-        assert!(matches!(
-            databases(&dir).reader(&ONE),
-            Err(DatabaseError::Future { .. })
-        ));
-        assert!(refused.to_string().contains("one.db"));
+    fn another_format_is_refused_by_writer_and_reader() {
+        for format in [0, 2, 5] {
+            let dir = tempfile::tempdir().unwrap();
+            let open =
+                || databases(&dir).writer(&ONE, Synchronous::Full, OpenMode::CreateIfMissing);
+            let written = open().unwrap().pragma_update(None, "user_version", format);
+            written.unwrap();
+            for refused in [open(), databases(&dir).reader(&ONE)] {
+                let refused = refused.unwrap_err().to_string();
+                let expected = format!("one.db: written in format {format},");
+                assert!(refused.contains(&expected), "{refused}");
+            }
+        }
     }
 
     #[test]

@@ -26,7 +26,9 @@ CREATE TABLE keys (
 
     CREATE TABLE leases (
         id INTEGER PRIMARY KEY,
-        ttl INTEGER NOT NULL
+        ttl INTEGER NOT NULL,
+        -- What the last checkpoint left of the lease's time, in seconds. NULL is the whole time.
+        remaining INTEGER
     );
     CREATE TABLE lease_keys (
         lease INTEGER NOT NULL,
@@ -70,3 +72,15 @@ CREATE TABLE keys (
     CREATE TABLE tokens (id BLOB PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
     CREATE TABLE cluster (id INTEGER PRIMARY KEY, body BLOB NOT NULL);
     CREATE TABLE trusted (ca BLOB PRIMARY KEY) WITHOUT ROWID;
+
+    -- The users of the etcd API, in rows of the same kind. `auth` has one row.
+    CREATE TABLE auth (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
+    CREATE TABLE users (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
+    CREATE TABLE user_roles (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
+
+    -- The alarms that are raised: the id of the member, and the kind as in etcd.
+    CREATE TABLE alarms (
+        member INTEGER NOT NULL,
+        alarm INTEGER NOT NULL,
+        PRIMARY KEY (member, alarm)
+    ) WITHOUT ROWID;

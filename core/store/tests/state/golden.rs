@@ -730,15 +730,8 @@ fn messages_are_encoded_as_they_always_were() {
 
 #[test]
 fn the_tables_of_a_format_never_change() {
-    let pinned = [
-        include_str!("../golden/state-format-1.sql"),
-        include_str!("../golden/state-format-2.sql"),
-        include_str!("../golden/state-format-3.sql"),
-        include_str!("../golden/state-format-4.sql"),
-        include_str!("../golden/state-format-5.sql"),
-    ];
-    let formats: Vec<&str> = LAYOUT.formats.iter().map(|format| format.trim()).collect();
-    assert_eq!(formats, pinned.map(str::trim));
+    let pinned = include_str!("../golden/state-format-1.sql");
+    assert_eq!(LAYOUT.tables.trim(), pinned.trim());
 }
 
 #[test]
@@ -747,18 +740,19 @@ fn a_state_written_by_a_newer_version_is_left_alone() {
     let place = driver.place();
     let newer = place.writer(&LAYOUT, Synchronous::Full, OpenMode::MustExist);
     let newer = newer.unwrap();
-    newer
-        .pragma_update(None, "user_version", LAYOUT.formats.len() + 1)
-        .unwrap();
+    newer.pragma_update(None, "user_version", 2).unwrap();
     drop((newer, driver.state, driver.reader));
     let refused = State::open(&place, OpenMode::MustExist).err().unwrap();
     assert!(
-        matches!(refused, StateError::Database(DatabaseError::Future { .. })),
+        matches!(
+            refused,
+            StateError::Database(DatabaseError::OtherFormat { .. })
+        ),
         "{refused}"
     );
     let untouched = rusqlite::Connection::open(place.path(LAYOUT.file)).unwrap();
     let version: usize = untouched
         .pragma_query_value(None, "user_version", |row| row.get(0))
         .unwrap();
-    assert_eq!(version, LAYOUT.formats.len() + 1);
+    assert_eq!(version, 2);
 }

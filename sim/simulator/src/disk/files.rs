@@ -181,15 +181,12 @@ impl Disk for Mount {
     }
 
     /// Takes no time. A program is expected to lock the directory afterwards, which takes time.
-    fn create_directory_with(
-        &self,
-        directory: &Path,
-        file: &str,
-        content: &[u8],
-    ) -> io::Result<()> {
+    fn create_directory_with(&self, directory: &Path, inner: &str) -> io::Result<()> {
         let directory = text(directory)?;
         self.with(directory, |state, _| {
-            state.image.create_directory_with(directory, file, content);
+            state
+                .image
+                .create_directory(&format!("{directory}/{inner}"));
             Ok(())
         })
     }

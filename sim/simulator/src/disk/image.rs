@@ -9,7 +9,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::faults::CrashMode;
-use super::file_image::{Casualties, FileImage, Landing};
+use super::file_image::{Casualties, FileImage};
 
 /// The identity of a file, which does not depend on its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,17 +141,6 @@ impl Image {
         }
     }
 
-    /// Creates a directory with one file. Both are durable.
-    pub(super) fn create_directory_with(&mut self, directory: &str, file: &str, content: &[u8]) {
-        self.create_directory(directory);
-        let inode = self.create(&format!("{directory}/{file}"));
-        if let Some(image) = self.file_mut(inode) {
-            image.write(0, content, Landing::Honest);
-            image.sync();
-        }
-        self.sync_directory(directory);
-    }
-
     /// Removes a directory. Returns false if it does not exist or is not empty.
     pub(super) fn remove_directory(&mut self, directory: &str) -> bool {
         self.list(directory).is_empty() && self.directories.remove(directory)
@@ -245,6 +234,7 @@ pub(super) fn directory_of(path: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use super::super::file_image::Landing;
     use super::*;
     use crate::seed::Seed;
 

@@ -1,6 +1,7 @@
 use super::*;
 use crate::ids::{ClusterId, Epoch, Identity, LogIndex, NodeId};
 use crate::runtime::{self, std_disk::StdDisk};
+use crate::storage::file_names::JOIN_ATTEMPT;
 
 fn record() -> NodeRecord {
     let identity = Identity {
@@ -19,6 +20,19 @@ fn record() -> NodeRecord {
 
 fn directory(parent: &tempfile::TempDir) -> Directory {
     Directory::new(runtime::disk(), parent.path().join("data"))
+}
+
+fn put(directory: &Directory, file: &str) {
+    StdDisk.create_directory(directory.path()).unwrap();
+    let path = directory.path().join(file);
+    StdDisk.write(&path, b"", Access::Private).unwrap();
+}
+
+/// Writes the least content that a node with a log has.
+fn fill(staged: &Directory) -> Result<(NodeRecord, ()), DirectoryError> {
+    put(staged, MEMBER_VIEW);
+    put(staged, LOG_DATABASE);
+    Ok((record(), ()))
 }
 
 fn settled(parent: &tempfile::TempDir) -> Directory {
@@ -88,7 +102,7 @@ fn a_missing_log_a_foreign_directory_and_a_newer_format_are_refused() {
         .unwrap();
     assert!(matches!(
         directory.inspect(Beginning::Usual),
-        Err(DirectoryError::Future { found: 2, .. })
+        Err(DirectoryError::OtherFormat { found: 2, .. })
     ));
 }
 
@@ -137,18 +151,31 @@ fn no_error_advises_to_delete_databases() {
 fn interrupted_join_is_continued_and_founds_no_cluster() {
     let parent = tempfile::tempdir().unwrap();
     let directory = directory(&parent);
-    drop(directory.enter().unwrap());
-    let write = |file: &str| {
-        let path = directory.path().join(file);
-        StdDisk.write(&path, b"", Access::Private).unwrap();
-    };
-    let refusal = || directory.inspect(Beginning::Usual).unwrap_err().to_string();
-    let cut_off = format!("{JOIN_ATTEMPT}.new");
-    for file in [JOIN_ATTEMPT, &cut_off, MEMBER_VIEW] {
-        write(file);
-        assert!(refusal().contains("line again"), "{}", refusal());
-        StdDisk.remove(&directory.path().join(file)).unwrap();
+    // A first start was interrupted here before the join.
+    drop(directory.begin(Origin::Start).unwrap());
+    let staging = Staging::new(&directory, Origin::Join);
+    put(staging.directory(), JOIN_ATTEMPT);
+    for beginning in [Beginning::Usual, Beginning::Bootstrap, Beginning::Existing] {
+        let refused = directory.inspect(beginning).unwrap_err().to_string();
+        assert!(
+            refused.contains("`quorate join` was interrupted"),
+            "{refused}"
+        );
     }
+    assert!(!directory.is_vacant().unwrap());
+}
+
+#[test]
+fn new_file_system_counts_as_empty() {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = directory(&parent);
+    let made = StdDisk.create_directory(&directory.path().join(LOST_AND_FOUND));
+    made.unwrap();
+    let refused = directory.inspect(Beginning::Usual);
+    assert!(matches!(refused, Err(DirectoryError::Empty { .. })));
+    assert!(directory.inspect(Beginning::Bootstrap).unwrap().is_none());
+    assert!(directory.is_vacant().unwrap());
+    directory.refuse_foreign().unwrap();
 }
 
 /// "Name another directory" would found a second cluster there.
@@ -174,38 +201,45 @@ fn files_of_another_user_are_given_back_with_chown() {
 }
 
 #[test]
-fn interrupted_creation_of_a_cluster_begins_anew() {
+fn interrupted_creation_of_a_cluster_begins_anew_only_with_the_same_command() {
+    for origin in [Origin::Start, Origin::Bootstrap, Origin::Restore] {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = directory(&parent);
+        let (_, staging) = directory.begin(origin).unwrap();
+        put(staging.directory(), CA_KEY);
+        for beginning in [Beginning::Usual, Beginning::Bootstrap, Beginning::Existing] {
+            let found = directory.inspect(beginning);
+            if beginning.origin() == Some(origin) {
+                assert_eq!(found.unwrap(), None);
+            } else {
+                let refused = found.unwrap_err().to_string();
+                let command = format!("`quorate {}`", origin.command());
+                assert!(refused.contains(&command), "{refused}");
+            }
+        }
+        let (lock, staging) = directory.begin(origin).unwrap();
+        staging.build(fill).unwrap();
+        drop(lock);
+        let names = directory.list().unwrap();
+        assert_eq!(names, [IDENTITY, LOG_DATABASE, MEMBER_VIEW]);
+        let found = directory.inspect(Beginning::Existing);
+        assert_eq!(found.unwrap(), Some(record()));
+        let used = directory.begin(origin);
+        assert!(matches!(used, Err(DirectoryError::InUse { .. })));
+    }
+}
+
+#[test]
+fn committed_content_is_never_discarded_and_the_next_start_moves_it_in() {
     let parent = tempfile::tempdir().unwrap();
     let directory = directory(&parent);
-    let put = |file: &str| {
-        let path = directory.path().join(file);
-        StdDisk.write(&path, b"", Access::Private).unwrap();
-    };
-    let names = || StdDisk.list(directory.path()).unwrap();
-    for _ in 0..2 {
-        drop(directory.begin(Founding::Start).unwrap());
-        assert_eq!(names(), [IDENTITY, LOCK]);
-        put(CA_KEY);
-        put(LOG_DATABASE);
-    }
-    for founding in [Founding::Start, Founding::Bootstrap, Founding::Restore] {
-        drop(directory.begin(founding).unwrap());
-        let refused = directory.inspect(Beginning::Usual).unwrap_err();
-        let command = format!("`{}`", founding.command());
-        assert!(refused.to_string().contains(&command), "{refused}");
-    }
-    put(CA_KEY);
-    directory.clear_unfinished().unwrap();
-    assert_eq!(names(), [LOCK]);
-    drop(directory.begin(Founding::Start).unwrap());
-    directory.write_identity(&record()).unwrap();
-    put(LOG_DATABASE);
-    directory.clear_unfinished().unwrap();
-    assert_eq!(names(), [IDENTITY, LOCK, LOG_DATABASE], "it is finished");
-    let refused = directory.inspect(Beginning::Existing);
-    assert_eq!(refused.unwrap(), Some(record()));
-    let used = directory.begin(Founding::Start);
-    assert!(matches!(used, Err(DirectoryError::InUse { .. })));
+    let (_, staging) = directory.begin(Origin::Start).unwrap();
+    fill(staging.directory()).unwrap();
+    staging.directory().write_identity(&record()).unwrap();
+    staging.discard().unwrap();
+    assert!(!directory.is_vacant().unwrap());
+    let found = directory.inspect(Beginning::Usual);
+    assert_eq!(found.unwrap(), Some(record()));
 }
 
 /// A voter that has lost everything looks like this.
@@ -253,23 +287,25 @@ fn a_directory_that_a_node_has_left_is_free() {
         matches!(&refused, DirectoryError::Left { name, .. } if name == "one"),
         "{refused}"
     );
-    assert!(!directory.is_settled().unwrap());
-    assert_eq!(directory.look_before_join().unwrap(), Before::Directory);
-    directory.wipe().unwrap();
-    assert_eq!(StdDisk.list(directory.path()).unwrap(), ["lock"]);
+    assert!(directory.refuse_left().is_err());
+    directory.refuse_foreign().unwrap();
+    Staging::new(&directory, Origin::Join).build(fill).unwrap();
+    let names = directory.list().unwrap();
+    assert_eq!(names, [IDENTITY, LOG_DATABASE, MEMBER_VIEW]);
 }
 
 #[test]
-fn no_node_starts_where_a_recovery_was_cut_off() {
+fn node_starts_as_it_was_beside_uncommitted_content_and_keeps_only_that_of_a_join() {
     let parent = tempfile::tempdir().unwrap();
     let directory = settled(&parent);
-    assert_eq!(directory.begin_recovery(2).unwrap(), 2);
-    let refused = directory.inspect(Beginning::Existing).unwrap_err();
-    assert!(refused.to_string().contains("quorate recover"), "{refused}");
-    assert_eq!(directory.look(Beginning::Existing).unwrap(), Some(record()));
-    assert_eq!(directory.begin_recovery(0).unwrap(), 2, "it is remembered");
-    directory.end_recovery().unwrap();
-    assert!(directory.inspect(Beginning::Existing).unwrap().is_some());
+    for origin in [Origin::Recover, Origin::Join] {
+        fill(Staging::new(&directory, origin).directory()).unwrap();
+    }
+    let found = directory.inspect(Beginning::Existing);
+    assert_eq!(found.unwrap(), Some(record()));
+    drop(directory.enter().unwrap());
+    let names = directory.list().unwrap();
+    assert_eq!(names, [IDENTITY, LOG_DATABASE, "staging.join"]);
 }
 
 #[test]

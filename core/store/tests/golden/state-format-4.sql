@@ -1,5 +1,0 @@
-CREATE TABLE alarms (
-        member INTEGER NOT NULL,
-        alarm INTEGER NOT NULL,
-        PRIMARY KEY (member, alarm)
-    ) WITHOUT ROWID;
