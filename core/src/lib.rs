@@ -19,10 +19,10 @@
 //! | [`bbolt`] | the file format of etcd's database |
 //! | [`state`] | the replicated state machine, pure and synchronous |
 //! | [`etcd_file`] | the state as a snapshot file of etcd, and back |
-//! | [`transport`] | HTTP/2 over any runtime's streams |
-//! | [`etcd`] | the etcd v3 services over any node |
 //! | [`membership`] | members, their roles, and the planner that assigns them |
 //! | [`tls`] | keys, certificates and handshakes |
+//! | [`transport`] | HTTP/2 over any runtime's streams |
+//! | [`etcd`] | the etcd v3 services over any node |
 //! | [`join`] | how a machine becomes a member |
 //! | [`raft`] | openraft over SQLite |
 //! | [`node`] | all of it together |

@@ -20,7 +20,8 @@ use tonic::Status;
 
 use super::{gateway, pages};
 use crate::proto::schema::Method;
-use crate::transport::{Body, Request, unknown};
+use crate::transport::grpc::unknown_method;
+use crate::transport::{Body, Request};
 
 /// The part of the API that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ fn is_grpc(request: &Request) -> bool {
 #[must_use]
 pub fn not_found(request: &Request) -> Response<Body> {
     match request.uri().path() {
-        path if is_grpc(request) => unknown(path),
+        path if is_grpc(request) => unknown_method(path).into_http(),
         path if gateway::is_below_prefix(path) => gateway::refuse(&Status::not_found("Not Found")),
         _ => pages::not_found(),
     }

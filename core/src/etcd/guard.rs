@@ -22,7 +22,7 @@ use crate::runtime::planted;
 use crate::state::{
     Auth, Feed, Interest, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft, Total,
 };
-use crate::transport::ProvenUser;
+use crate::transport::Connection;
 
 /// The headers in which etcd's clients send a token: the library, and programs that speak HTTP.
 const TOKEN_HEADERS: [&str; 2] = ["token", "authorization"];
@@ -51,7 +51,7 @@ pub(super) struct Claim {
 impl Claim {
     /// As in etcd, a request is judged by its token if it has one, and otherwise by its
     /// certificate.
-    pub(super) fn new(peer: &impl ProvenUser, headers: &HeaderMap) -> Self {
+    pub(super) fn new(connection: &Connection, headers: &HeaderMap) -> Self {
         let token = TOKEN_HEADERS.iter().find_map(|name| headers.get(*name));
         Self {
             // A token that is not text is invalid. As in etcd, HTTP clients may put `Bearer` before
@@ -60,7 +60,7 @@ impl Claim {
                 let token = token.to_str().unwrap_or_default();
                 token.strip_prefix("Bearer ").unwrap_or(token).to_owned()
             }),
-            certified: peer.user(headers).map(str::to_owned),
+            certified: connection.user(headers).map(str::to_owned),
         }
     }
 

@@ -17,7 +17,7 @@ use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    PutResponse, RangeRequest, TxnRequest, TxnResponse,
 };
 use crate::proto::store::command::Body;
 use crate::state::{ReadError, Response, Total, command, validate};
@@ -30,7 +30,7 @@ pub const MAX_REQUEST_BYTES: usize = 1536 * 1024;
 pub(super) async fn range<B: Backend>(
     admitted: Result<B, EtcdError>,
     request: RangeRequest,
-) -> Result<Reply<RangeResponse>, Status> {
+) -> Result<Reply, Status> {
     validate::range(&request).map_err(|rejection| rejected(&rejection))?;
     let backend = admitted?;
     if request.serializable {
@@ -41,7 +41,7 @@ pub(super) async fn range<B: Backend>(
     match backend.range(request.clone(), Total::Counted).await {
         Ok(mut response) => {
             fill(&backend, &mut response.header);
-            Ok(Reply::Whole(response))
+            Ok(response.into())
         }
         Err(ReadError::TooLong) if check_order(&request).is_ok() => {
             // In a box, so that the future of a usual range stays small.

@@ -23,7 +23,7 @@ use crate::transport::grpc::Reply;
 pub(super) async fn reply<B: Backend>(
     backend: Arc<B>,
     mut request: RangeRequest,
-) -> Result<Reply<RangeResponse>, Status> {
+) -> Result<Reply, Status> {
     let is_current = request.revision <= 0;
     let (length, summary) = match measure(Arc::clone(&backend), request.clone()).await {
         // The client has named no revision, so another attempt may succeed.
@@ -46,7 +46,7 @@ pub(super) async fn reply<B: Backend>(
         })
     });
     let first = stream::iter([Ok(Part::Head(length)), Ok(Part::Fields(summary))]);
-    Ok(Reply::InParts(first.chain(keys).boxed()))
+    Ok(Reply::stream(first.chain(keys)))
 }
 
 /// The encoded length of the response, and the response without its keys.

@@ -146,7 +146,10 @@ fn client(stream: TlsStream<Box<dyn Stream>>) -> Client {
         backoff_min: CONNECT,
         backoff_max: CONNECT,
     };
-    JoinClient::new(Channel::new(OneStream(Mutex::new(Some(stream))), options))
+    JoinClient::new(Channel::new(
+        OneStream(Mutex::new(Some(Box::new(stream)))),
+        options,
+    ))
 }
 
 struct Driver<'a> {
@@ -295,12 +298,10 @@ fn draw() -> Input {
 
 /// A dialer that yields one connection and never reconnects, because a proof is bound to its
 /// connection.
-struct OneStream<S>(Mutex<Option<S>>);
+struct OneStream(Mutex<Option<Box<dyn Stream>>>);
 
-impl<S: Stream> Dial for OneStream<S> {
-    type Stream = S;
-
-    async fn dial(&self) -> io::Result<S> {
+impl Dial for OneStream {
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
         let stream = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         stream.ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection is gone"))
     }

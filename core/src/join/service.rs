@@ -282,7 +282,7 @@ impl<H: Host> Join for JoinService<H> {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         self.admit_call()?;
-        let connection = request.extensions().get::<Arc<Connection<Peer>>>();
+        let connection = request.extensions().get::<Arc<Connection>>();
         let Some(Peer::Stranger { exporter }) =
             connection.map(|connection| connection.peer.clone())
         else {

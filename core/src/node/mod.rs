@@ -62,8 +62,8 @@ use crate::storage::sqlite::DatabaseError;
 use crate::tls::TlsError;
 use crate::tls::handshake::NodeTls;
 use crate::transport::{
-    Http1, JOIN_MESSAGE_BYTES, PEER_MESSAGE_BYTES, Plain, PlainLocal, RESPONSE_BYTES,
-    ServerOptions, Services, Strangers, Windows, serve,
+    Handler, Http1, JOIN_MESSAGE_BYTES, PEER_MESSAGE_BYTES, RESPONSE_BYTES, Secure, ServerOptions,
+    Services, Strangers, Windows, serve,
 };
 use clients::client_gateway::ClientGateway;
 use clients::etcd_backend::EtcdBackend;
@@ -353,7 +353,7 @@ impl Node {
             tls.view().clone(),
             Services::new().and(raft).and(membership),
             Services::new().and(join),
-            Arc::clone(&self.api),
+            self.api.clone(),
             |node| runtime::observe(|| Event::CallAccepted { node: node.0 }),
         ));
         let timing = replica.timing();
@@ -374,14 +374,7 @@ impl Node {
             drain_timeout: timing.election().1,
             http1: Http1::Refused,
         };
-        let (stop, stopped) = oneshot::channel();
-        self.stops.push(stop);
-        self.servers.push(runtime::spawn(async move {
-            serve(listener, tls, access, options, async {
-                drop(stopped.await);
-            })
-            .await;
-        }));
+        self.spawn_server(listener, Secure::Peers(tls), access, options);
     }
 
     fn serve_clients(&mut self, listener: Box<dyn Listener>) {
@@ -412,22 +405,26 @@ impl Node {
             drain_timeout: config.drain,
             http1: Http1::Served,
         };
-        let access = config.client_access;
+        let secure = match config.client_access {
+            ClientAccess::Anyone => Secure::Plain,
+            ClientAccess::SameUser => Secure::PlainLocal,
+            ClientAccess::Certificate => Secure::Clients(context.replica.peers().tls().clone()),
+        };
+        self.spawn_server(listener, secure, gateway, options);
+    }
+
+    fn spawn_server(
+        &mut self,
+        listener: Box<dyn Listener>,
+        secure: Secure,
+        handler: Arc<dyn Handler>,
+        options: ServerOptions,
+    ) {
         let (stop, stopped) = oneshot::channel();
+        let stopped = Box::pin(async { drop(stopped.await) });
+        let server = serve(listener, secure, handler, options, stopped);
         self.stops.push(stop);
-        let stopped = async { drop(stopped.await) };
-        self.servers.push(match access {
-            ClientAccess::Anyone => {
-                runtime::spawn(serve(listener, Plain, gateway, options, stopped))
-            }
-            ClientAccess::SameUser => {
-                runtime::spawn(serve(listener, PlainLocal, gateway, options, stopped))
-            }
-            ClientAccess::Certificate => {
-                let tls = context.replica.peers().tls().api();
-                runtime::spawn(serve(listener, tls, gateway, options, stopped))
-            }
-        });
+        self.servers.push(runtime::spawn(server));
     }
 }
 

@@ -26,7 +26,6 @@ use crate::proto::peer::{
     self, append_response, peer_server, propose_outcome, read_index_response, snapshot_request,
 };
 use crate::runtime;
-use crate::tls::handshake::Peer;
 use crate::transport::Connection;
 
 /// The most commands in a forwarded batch, so that a peer cannot make this node hold more.
@@ -216,13 +215,9 @@ routed!(
 /// When the connection showed no node's certificate. Access control rejects such requests before
 /// this service.
 pub fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
-    let connection = request.extensions().get::<Arc<Connection<Peer>>>();
-    match connection.map(|connection| &connection.peer) {
-        Some(Peer::Node { identity, .. }) => Ok(identity.node),
-        Some(Peer::Stranger { .. }) | None => {
-            Err(Status::unauthenticated("only members may call this"))
-        }
-    }
+    let connection = request.extensions().get::<Arc<Connection>>();
+    let member = connection.and_then(|connection| connection.peer.member());
+    member.ok_or_else(|| Status::unauthenticated("only members may call this"))
 }
 
 fn vote_out(response: &VoteResponse<Types>) -> Response<peer::VoteResponse> {

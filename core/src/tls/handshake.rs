@@ -7,7 +7,6 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use http::HeaderMap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::Acceptor;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ConnectionCommon, ServerConfig};
@@ -17,25 +16,22 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, client, server
 use super::config::{self, Credentials, FORWARD_PROTOCOL, JOIN_PROTOCOL, PEER_PROTOCOL};
 use super::key::{KeyHash, PrivateKey};
 use super::name::{PeerIdentity, cluster_dns, common_name, node_dns, server_name};
-use super::peer::{Standing, judge, judge_api_client};
-use super::{PeerRefusal, TlsError, Validity};
+use super::peer::{judge, judge_api_client};
+use super::{TlsError, Validity};
 use crate::ids::{ClusterId, LogIndex, NodeId};
 use crate::membership::SharedView;
 use crate::runtime::{self, Stream, WallTime};
-use crate::transport::{Dial, FORWARDED_USER, ProvenUser, Secure};
 
 /// The label under which both ends of a joiner's connection export the bytes that its proof signs.
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-quorate-join-1";
 
-/// A buffered TLS stream. HTTP/2 writes a message in several parts and then flushes. Without the
-/// buffer each part would become a TLS record and a packet of its own.
-pub type Buffered<S> = BufWriter<S>;
-
-/// The size of the buffer: the content of one TLS record.
+/// The size of a stream's write buffer: the content of one TLS record.
 const BUFFER_BYTES: usize = 16 * 1024;
 
-fn buffered<S: tokio::io::AsyncWrite>(stream: S) -> Buffered<S> {
-    BufWriter::with_capacity(BUFFER_BYTES, stream)
+/// Buffers a TLS stream. HTTP/2 writes a message in several parts and then flushes. Without the
+/// buffer each part would become a TLS record and a packet of its own.
+fn buffered(stream: impl Stream) -> Box<dyn Stream> {
+    Box::new(BufWriter::with_capacity(BUFFER_BYTES, stream))
 }
 
 /// Bytes that only the two ends of one connection know, and that no relay can choose.
@@ -44,12 +40,17 @@ pub type Exporter = [u8; 32];
 /// The identity of the other side, from the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// A node of this cluster.
+    /// A client of the etcd API.
+    Client {
+        /// The common name in its certificate, by which etcd knows a user.
+        user: Option<String>,
+    },
+    /// A member that has shown its certificate at the client port. It is no user.
+    NodeAsClient(PeerIdentity),
+    /// A node of this cluster, at the peers' port.
     Node {
         /// The content of its certificate.
         identity: PeerIdentity,
-        /// Its standing at the time of the handshake.
-        standing: Standing,
         /// Whose calls the connection carries.
         purpose: Purpose,
     },
@@ -58,6 +59,20 @@ pub enum Peer {
         /// The bytes that its proof has to sign.
         exporter: Exporter,
     },
+}
+
+impl Peer {
+    /// A client without a certificate.
+    pub const ANONYMOUS: Self = Self::Client { user: None };
+
+    /// The member at the other end of a connection to the peers' port.
+    #[must_use]
+    pub const fn member(&self) -> Option<NodeId> {
+        match self {
+            Self::Node { identity, .. } => Some(identity.node),
+            Self::Client { .. } | Self::NodeAsClient(_) | Self::Stranger { .. } => None,
+        }
+    }
 }
 
 /// Whose calls a connection between members carries.
@@ -157,15 +172,6 @@ impl NodeTls {
         &self.view
     }
 
-    /// Whether a connected peer is still authorized. Checked for every open connection when the
-    /// view changes.
-    pub fn still_authorized(&self, peer: &Peer) -> Result<(), PeerRefusal> {
-        match peer {
-            Peer::Node { identity, .. } => judge(&self.view.get(), identity).map(|_| ()),
-            Peer::Stranger { .. } => Ok(()),
-        }
-    }
-
     /// Dials `node` at the addresses that the member view has at that moment.
     #[must_use]
     pub fn dial(&self, node: NodeId) -> NodeDial {
@@ -177,27 +183,16 @@ impl NodeTls {
         }
     }
 
-    /// The TLS configuration for clients of the etcd API.
-    #[must_use]
-    pub fn api(&self) -> ApiTls {
-        ApiTls(self.clone())
-    }
-
     fn configurations(&self) -> Arc<Configurations> {
-        Arc::clone(
-            &self
-                .configurations
-                .read()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        let configurations = self.configurations.read();
+        Arc::clone(&configurations.unwrap_or_else(PoisonError::into_inner))
     }
-}
 
-impl<S: Stream> Secure<S> for NodeTls {
-    type Stream = Buffered<server::TlsStream<S>>;
-    type Peer = Peer;
-
-    async fn accept(&self, stream: S) -> io::Result<(Self::Stream, Peer)> {
+    /// Runs the accepting side of the handshake with a member or a stranger.
+    pub(crate) async fn accept_peer(
+        &self,
+        stream: Box<dyn Stream>,
+    ) -> io::Result<(Box<dyn Stream>, Peer)> {
         let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let protocol = handshake
             .client_hello()
@@ -210,7 +205,7 @@ impl<S: Stream> Secure<S> for NodeTls {
                 let stream = handshake
                     .into_stream(Arc::clone(&configurations.peer_server))
                     .await
-                    .map_err(in_words_of_member)?;
+                    .map_err(explained_for_member)?;
                 let peer = accepted_peer(&self.view, &stream)?;
                 Ok((buffered(stream), peer))
             }
@@ -218,7 +213,7 @@ impl<S: Stream> Secure<S> for NodeTls {
                 let stream = handshake
                     .into_stream(Arc::clone(&configurations.stranger_server))
                     .await
-                    .map_err(in_words)?;
+                    .map_err(explained)?;
                 let exporter = exporter(stream.get_ref().1)?;
                 Ok((buffered(stream), Peer::Stranger { exporter }))
             }
@@ -229,118 +224,61 @@ impl<S: Stream> Secure<S> for NodeTls {
         }
     }
 
-    fn is_stranger(&self, peer: &Peer) -> bool {
-        matches!(peer, Peer::Stranger { .. })
-    }
-
-    fn member(&self, peer: &Peer) -> Option<NodeId> {
-        match peer {
-            Peer::Node { identity, .. } => Some(identity.node),
-            Peer::Stranger { .. } => None,
-        }
-    }
-
-    async fn unauthorized(&self, peer: &Peer) {
-        until_refused(&self.view, || self.still_authorized(peer)).await;
-    }
-}
-
-/// Completes when a change of the view makes `judge` reject.
-async fn until_refused(view: &SharedView, judge: impl Fn() -> Result<(), PeerRefusal>) {
-    let mut views = view.subscribe();
-    while judge().is_ok() {
-        if views.changed().await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    }
-}
-
-/// The identity of an accepted peer. The verifier checked it already, but returns nothing to the
-/// services.
-fn accepted_peer<S>(view: &SharedView, stream: &server::TlsStream<S>) -> io::Result<Peer> {
-    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let certificate = certificates
-        .first()
-        .ok_or_else(|| io::Error::other("a member without a certificate"))?;
-    let identity = PeerIdentity::from_certificate(certificate).map_err(io::Error::other)?;
-    let standing = judge(&view.get(), &identity).map_err(io::Error::other)?;
-    let purpose = match stream.get_ref().1.alpn_protocol() {
-        Some(PEER_PROTOCOL) => Purpose::Own,
-        _ => Purpose::Forwarding,
-    };
-    Ok(Peer::Node {
-        identity,
-        standing,
-        purpose,
-    })
-}
-
-/// A member that forwards a request names the user, who has shown it a certificate. Its word is
-/// enough: each member of the control plane may hold all data one day. Workers make no such calls.
-impl ProvenUser for Peer {
-    fn user<'a>(&'a self, headers: &'a HeaderMap) -> Option<&'a str> {
-        match self {
-            Self::Node { .. } => std::str::from_utf8(headers.get(FORWARDED_USER)?.as_bytes()).ok(),
-            Self::Stranger { .. } => None,
-        }
-    }
-}
-
-/// A client of the etcd API, from the handshake.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ApiPeer {
-    /// The owner of a client certificate.
-    Client {
-        /// The common name in it, by which etcd knows a user.
-        user: Option<String>,
-    },
-    /// A member of the cluster, while it is one.
-    Node(PeerIdentity),
-}
-
-impl ProvenUser for ApiPeer {
-    fn user<'a>(&'a self, _: &'a HeaderMap) -> Option<&'a str> {
-        match self {
-            Self::Client { user } => user.as_deref(),
-            Self::Node(_) => None,
-        }
-    }
-}
-
-/// TLS for the etcd API. Clients must show a certificate of the cluster.
-#[derive(Clone, Debug)]
-pub struct ApiTls(NodeTls);
-
-impl<S: Stream> Secure<S> for ApiTls {
-    type Stream = Buffered<server::TlsStream<S>>;
-    type Peer = ApiPeer;
-
-    async fn accept(&self, stream: S) -> io::Result<(Self::Stream, ApiPeer)> {
-        let configuration = Arc::clone(&self.0.configurations().api_server);
+    /// Runs the accepting side of the handshake with a client, which must show a certificate of the
+    /// cluster.
+    pub(crate) async fn accept_client(
+        &self,
+        stream: Box<dyn Stream>,
+    ) -> io::Result<(Box<dyn Stream>, Peer)> {
+        let configuration = Arc::clone(&self.configurations().api_server);
         let accepted = TlsAcceptor::from(configuration).accept(stream).await;
-        let stream = accepted.map_err(in_words)?;
+        let stream = accepted.map_err(explained)?;
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let shown = certificates.first().map(PeerIdentity::from_certificate);
-        // The verifier accepted it, so it is a client's certificate if it is no node's.
-        let peer = match shown {
-            Some(Ok(identity)) => ApiPeer::Node(identity),
-            _ => ApiPeer::Client {
+        // The verifier accepted the certificate, so it is a client's if it is no node's.
+        let peer = match certificates.first().map(PeerIdentity::from_certificate) {
+            Some(Ok(identity)) => Peer::NodeAsClient(identity),
+            _ => Peer::Client {
                 user: certificates.first().and_then(common_name),
             },
         };
         Ok((buffered(stream), peer))
     }
 
-    /// A removed member loses its access at once. A client's certificate is valid until it expires.
-    async fn unauthorized(&self, peer: &ApiPeer) {
-        match peer {
-            ApiPeer::Client { .. } => std::future::pending().await,
-            ApiPeer::Node(identity) => {
-                let view = &self.0.view;
-                until_refused(view, || judge_api_client(&view.get(), identity)).await;
+    /// Completes when a change of the member view takes a node's authorization away. A client's
+    /// certificate is valid until it expires.
+    pub(crate) async fn unauthorized(&self, peer: &Peer) {
+        let is_authorized = || match peer {
+            Peer::Node { identity, .. } => judge(&self.view.get(), identity).is_ok(),
+            Peer::NodeAsClient(identity) => judge_api_client(&self.view.get(), identity).is_ok(),
+            Peer::Client { .. } | Peer::Stranger { .. } => true,
+        };
+        if matches!(peer, Peer::Client { .. }) {
+            // Thousands of clients need not wake at each change.
+            return std::future::pending().await;
+        }
+        let mut views = self.view.subscribe();
+        while is_authorized() {
+            if views.changed().await.is_err() {
+                return std::future::pending().await;
             }
         }
     }
+}
+
+/// The identity of an accepted peer. The verifier has checked the certificate, but cannot pass
+/// the identity on.
+fn accepted_peer<S>(view: &SharedView, stream: &server::TlsStream<S>) -> io::Result<Peer> {
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let certificate = certificates
+        .first()
+        .ok_or_else(|| io::Error::other("a member without a certificate"))?;
+    let identity = PeerIdentity::from_certificate(certificate).map_err(io::Error::other)?;
+    judge(&view.get(), &identity).map_err(io::Error::other)?;
+    let purpose = match stream.get_ref().1.alpn_protocol() {
+        Some(PEER_PROTOCOL) => Purpose::Own,
+        _ => Purpose::Forwarding,
+    };
+    Ok(Peer::Node { identity, purpose })
 }
 
 /// Dials one node and rejects every other.
@@ -370,16 +308,12 @@ impl NodeDial {
         let connector = TlsConnector::from(configuration);
         let connector = connector.with_alpn(vec![self.purpose.protocol().to_vec()]);
         let connected = connector.connect(server_name(&name), stream).await;
-        connected.map_err(in_words)
+        connected.map_err(explained)
     }
-}
 
-impl Dial for NodeDial {
-    type Stream = Buffered<client::TlsStream<Box<dyn Stream>>>;
-
-    /// Tries one address of the node after the other, until it answers. An address that does not
-    /// answer can use up the time of the caller, so the next dial begins behind it.
-    async fn dial(&self) -> io::Result<Self::Stream> {
+    /// Tries the node's addresses in turn. A silent address can use up the caller's time, so the
+    /// next dial begins with the address after it.
+    pub(crate) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         let addresses = self.tls.view.addresses_of(self.node);
         let mut error = io::Error::new(
             io::ErrorKind::AddrNotAvailable,
@@ -450,10 +384,10 @@ pub fn explain(error: &io::Error) -> String {
     }
 }
 
-/// As [`in_words`], for a caller that is a member. One from before a recovery knows this node by
-/// another epoch, and ends the handshake before it is rejected itself.
-fn in_words_of_member(error: io::Error) -> io::Error {
-    let error = in_words(error);
+/// As [`explained`], for a caller that is a member. A member from before a recovery expects
+/// another epoch, so it ends the handshake before this node can reject it.
+fn explained_for_member(error: io::Error) -> io::Error {
+    let error = explained(error);
     if error.to_string() != NOT_ACCEPTED {
         return error;
     }
@@ -471,7 +405,7 @@ fn in_utc(time: UnixTime) -> WallTime {
     clippy::needless_pass_by_value,
     reason = "the shape that map_err wants"
 )]
-fn in_words(error: io::Error) -> io::Error {
+fn explained(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), explain(&error))
 }
 

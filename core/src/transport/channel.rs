@@ -15,8 +15,9 @@
 
 use std::error::Error;
 use std::fmt;
+use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -31,8 +32,8 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::hyper_rt::{RuntimeTimer, TaskExecutor};
-use super::{Body, Dial, Windows, deadline};
-use crate::runtime::{self, Instant};
+use super::{Body, Dial, Windows, deadline, lock};
+use crate::runtime::{self, Instant, Stream};
 
 /// Timeouts of a channel and its connection.
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ pub struct ChannelOptions {
     pub call_timeout: Duration,
     /// How often a silent connection gets a keepalive ping.
     pub keepalive_interval: Duration,
-    /// How long the answer to a ping may take before the connection is dropped.
+    /// How long the response to a ping may take before the connection is dropped.
     pub keepalive_timeout: Duration,
     /// The backoff after the first failed dial. Each further failure doubles it.
     pub backoff_min: Duration,
@@ -67,57 +68,59 @@ pub struct LongLived;
 pub struct ResponseTimeout(pub Duration);
 
 type Sender = SendRequest<Body>;
-type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Sender, String>> + Send + Sync>;
+type BoxDial = Box<dyn Fn() -> BoxFuture<'static, io::Result<Box<dyn Stream>>> + Send + Sync>;
 
 /// Calls to one peer. A clone is another handle on the same connection.
+#[derive(Clone)]
 pub struct Channel(Arc<Shared>);
 
 struct Shared {
-    connect: Connect,
+    dial: BoxDial,
     options: ChannelOptions,
-    authority: Authority,
+    windows: Windows,
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     link: Link,
+    /// The calls that wait for the dial in progress.
+    waiting: Vec<oneshot::Sender<Result<Sender, NotSent>>>,
     /// Failed dials since the last successful one.
     failures: u32,
 }
 
+#[derive(Default)]
 enum Link {
-    /// Not dialed yet, or the connection has ended.
+    /// Not dialed yet.
+    #[default]
     Idle,
-    /// A dial is in progress, and these calls wait for it.
-    Dialing(Vec<oneshot::Sender<Result<Sender, NotSent>>>),
+    Dialing,
     Open(Sender),
     /// The last dial failed for this reason. The next one comes after the backoff.
     BackingOff {
         until: Instant,
-        reason: String,
+        reason: NotSent,
     },
 }
 
 impl Channel {
     /// Creates a channel to the peer that `dial` reaches, without dialing.
-    pub fn new<D: Dial>(dial: D, options: ChannelOptions) -> Self {
+    pub fn new(dial: impl Dial, options: ChannelOptions) -> Self {
         Self::with_windows(dial, options, Windows::RESPONSES)
     }
 
     /// Like [`Channel::new`], with these flow-control windows for responses.
-    pub fn with_windows<D: Dial>(dial: D, options: ChannelOptions, windows: Windows) -> Self {
+    pub fn with_windows(dial: impl Dial, options: ChannelOptions, windows: Windows) -> Self {
         let dial = Arc::new(dial);
-        let with = options.clone();
-        let connect: Connect =
-            Box::new(move || Box::pin(connect::<D>(Arc::clone(&dial), with.clone(), windows)));
         Self(Arc::new(Shared {
-            connect,
-            options,
-            authority: Authority::from_static("quorate"),
-            state: Mutex::new(State {
-                link: Link::Idle,
-                failures: 0,
+            dial: Box::new(move || {
+                let dial = Arc::clone(&dial);
+                Box::pin(async move { dial.dial().await })
             }),
+            options,
+            windows,
+            state: Mutex::default(),
         }))
     }
 
@@ -140,7 +143,7 @@ impl Channel {
         let long_lived = request.extensions().get::<LongLived>().is_some();
         let (head, body) = request.into_parts();
         let mut request = http::Request::from_parts(head, Body::request(body)?);
-        self.0.complete(request.uri_mut());
+        complete(request.uri_mut());
         let mut sender = tokio::select! {
             biased;
             sender = self.0.sender() => sender.map_err(Status::from)?,
@@ -149,7 +152,7 @@ impl Channel {
         let response = tokio::select! {
             biased;
             response = sender.try_send_request(request) => response,
-            () = &mut sleep => return Err(Status::deadline_exceeded("no answer in time")),
+            () = &mut sleep => return Err(Status::deadline_exceeded("no response in time")),
         };
         match response {
             Ok(response) => {
@@ -157,136 +160,97 @@ impl Channel {
                 Ok(response.map(|body| ChannelBody { body, sleep }))
             }
             Err(failure) if failure.message().is_some() => {
-                Err(NotSent(in_words(failure.error())).into())
+                Err(NotSent(with_causes(failure.error())).into())
             }
             Err(failure) => Err(Status::unavailable(format!(
                 "connection lost: {}",
-                in_words(failure.error())
+                with_causes(failure.error())
             ))),
         }
     }
 }
 
+/// Adds scheme and authority, which HTTP/2 needs and tonic's clients leave out.
+fn complete(uri: &mut Uri) {
+    const AUTHORITY: Authority = Authority::from_static("quorate");
+    let mut parts = std::mem::take(uri).into_parts();
+    parts.scheme.get_or_insert(Scheme::HTTP);
+    parts.authority.get_or_insert(AUTHORITY);
+    *uri = Uri::from_parts(parts).expect("scheme, authority and path are there");
+}
+
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds scheme and authority, which HTTP/2 needs and tonic's clients leave out.
-    fn complete(&self, uri: &mut Uri) {
-        let mut parts = std::mem::take(uri).into_parts();
-        parts.scheme.get_or_insert(Scheme::HTTP);
-        parts
-            .authority
-            .get_or_insert_with(|| self.authority.clone());
-        *uri = Uri::from_parts(parts).expect("scheme, authority and path are there");
-    }
-
     /// The connection. Dials if there is none.
     async fn sender(self: &Arc<Self>) -> Result<Sender, NotSent> {
-        let waiting = {
-            let mut state = self.state();
-            match &mut state.link {
+        let dialed = {
+            let mut state = lock(&self.state);
+            match &state.link {
                 Link::Open(sender) if !sender.is_closed() => return Ok(sender.clone()),
                 Link::BackingOff { until, reason } if runtime::now() < *until => {
-                    return Err(NotSent(reason.clone()));
+                    return Err(reason.clone());
                 }
-                Link::Dialing(waiting) => {
-                    let (answer, waits) = oneshot::channel();
-                    waiting.push(answer);
-                    waits
-                }
+                Link::Dialing => {}
                 Link::Idle | Link::Open(_) | Link::BackingOff { .. } => {
-                    let (answer, waits) = oneshot::channel();
-                    state.link = Link::Dialing(vec![answer]);
+                    state.link = Link::Dialing;
                     // The dial runs in a task of its own, because other calls wait for it when this
-                    // one is cancelled.
-                    drop(runtime::spawn(Arc::clone(self).dial()));
-                    waits
+                    // call is cancelled.
+                    runtime::spawn_detached(Box::pin(Arc::clone(self).dial()));
                 }
             }
+            let (waiting, dialed) = oneshot::channel();
+            state.waiting.push(waiting);
+            dialed
         };
-        waiting
-            .await
-            .unwrap_or_else(|_| Err(NotSent("the dial was abandoned".to_owned())))
+        let abandoned = |_| Err(NotSent("the dial was abandoned".to_owned()));
+        dialed.await.unwrap_or_else(abandoned)
     }
 
     async fn dial(self: Arc<Self>) {
-        let connected = (self.connect)().await;
-        let mut state = self.state();
-        let (next, answer) = match connected {
-            Ok(sender) => {
-                state.failures = 0;
-                (Link::Open(sender.clone()), Ok(sender))
-            }
+        let connected = runtime::timeout(self.options.connect_timeout, self.connect()).await;
+        let connected = connected.unwrap_or_else(|_| Err("no connection in time".into()));
+        let connected = connected.map_err(|error| NotSent(error.to_string()));
+        let mut state = lock(&self.state);
+        (state.link, state.failures) = match connected.clone() {
+            Ok(sender) => (Link::Open(sender), 0),
             Err(reason) => {
-                let until = runtime::now() + self.rest(state.failures);
-                state.failures = state.failures.saturating_add(1);
-                (
-                    Link::BackingOff {
-                        until,
-                        reason: reason.clone(),
-                    },
-                    Err(NotSent(reason)),
-                )
+                let until = runtime::now() + self.backoff(state.failures);
+                let failures = state.failures.saturating_add(1);
+                (Link::BackingOff { until, reason }, failures)
             }
         };
-        let before = std::mem::replace(&mut state.link, next);
-        drop(state);
-        if let Link::Dialing(waiting) = before {
-            for waits in waiting {
-                // If this has no receiver, the call was cancelled.
-                let _ = waits.send(answer.clone());
-            }
+        for waiting in std::mem::take(&mut state.waiting) {
+            // A call that was cancelled has no receiver.
+            let _ = waiting.send(connected.clone());
         }
     }
 
-    /// The backoff after a failed dial. Jitter keeps many clients from coming back in step.
-    fn rest(&self, failures: u32) -> Duration {
-        let ceiling = self.options.backoff_max;
-        let rest = self
-            .options
-            .backoff_min
-            .saturating_mul(1 << failures.min(16))
-            .min(ceiling);
-        let per_mille = u32::try_from(runtime::random() % 501).expect("a number below 501");
-        rest / 1000 * (500 + per_mille)
-    }
-}
-
-/// Opens a connection and starts the task that drives it.
-async fn connect<D: Dial>(
-    dial: Arc<D>,
-    options: ChannelOptions,
-    windows: Windows,
-) -> Result<Sender, String> {
-    let connected = runtime::timeout(options.connect_timeout, async {
-        let stream = dial.dial().await.map_err(|error| error.to_string())?;
+    /// Opens a connection and starts the task that drives it.
+    async fn connect(&self) -> Result<Sender, Box<dyn Error + Send + Sync>> {
+        let stream = (self.dial)().await?;
         let handshake = Builder::new(TaskExecutor)
             .timer(RuntimeTimer)
-            .initial_stream_window_size(windows.stream)
-            .initial_connection_window_size(windows.connection)
-            .keep_alive_interval(options.keepalive_interval)
-            .keep_alive_timeout(options.keepalive_timeout)
+            .initial_stream_window_size(self.windows.stream)
+            .initial_connection_window_size(self.windows.connection)
+            .keep_alive_interval(self.options.keepalive_interval)
+            .keep_alive_timeout(self.options.keepalive_timeout)
             .keep_alive_while_idle(true)
             .reset_stream_duration(RESET_STREAM_DURATION)
             .handshake(TokioIo::new(stream));
-        handshake.await.map_err(|error| error.to_string())
-    });
-    let (sender, connection) = connected
-        .await
-        .map_err(|_elapsed| "no connection in time".to_owned())??;
-    drop(runtime::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection to a peer ended");
-        }
-    }));
-    Ok(sender)
-}
+        let (sender, connection) = handshake.await?;
+        runtime::spawn_detached(Box::pin(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "connection to a peer ended");
+            }
+        }));
+        Ok(sender)
+    }
 
-impl Clone for Channel {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+    /// The backoff after a failed dial. Jitter keeps many clients from coming back in step.
+    fn backoff(&self, failures: u32) -> Duration {
+        let options = &self.options;
+        let doubled = options.backoff_min.saturating_mul(1 << failures.min(16));
+        let per_mille = u32::try_from(runtime::random() % 501).expect("a number below 501");
+        doubled.min(options.backoff_max) / 1000 * (500 + per_mille)
     }
 }
 
@@ -310,7 +274,7 @@ impl tower_service::Service<http::Request<tonic::body::Body>> for Channel {
     }
 }
 
-/// The body of an answer.
+/// The body of a response.
 pub struct ChannelBody {
     body: Incoming,
     /// The deadline. None for a long-lived stream.
@@ -327,7 +291,7 @@ impl http_body::Body for ChannelBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             let lost = |error: hyper::Error| {
-                Status::unavailable(format!("connection lost: {}", in_words(&error)))
+                Status::unavailable(format!("connection lost: {}", with_causes(&error)))
             };
             return Poll::Ready(frame.map(|frame| frame.map_err(lost)));
         }
@@ -336,7 +300,7 @@ impl http_body::Body for ChannelBody {
         };
         let late = || {
             Some(Err(Status::deadline_exceeded(
-                "the answer did not end in time",
+                "the response did not end in time",
             )))
         };
         sleep.as_mut().poll(context).map(|()| late())
@@ -362,7 +326,7 @@ impl fmt::Debug for ChannelBody {
 
 /// An error with its causes. hyper says only "connection error"; the cause says, for example, that
 /// a certificate has expired.
-fn in_words(error: &hyper::Error) -> String {
+fn with_causes(error: &hyper::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

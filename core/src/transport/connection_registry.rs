@@ -1,12 +1,12 @@
 //! The open connections of a listener: unfinished handshakes, strangers, and all others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::ServerOptions;
+use super::{ServerOptions, lock};
 use crate::ids::NodeId;
 use crate::runtime::Instant;
 
@@ -14,7 +14,7 @@ use crate::runtime::Instant;
 /// a stranger could fill the disk.
 const MOST_LINES: u32 = 20;
 const LINE_EARNED_IN: Duration = Duration::from_secs(1);
-/// A node that was removed knocks for as long as it runs. A rejection for the same reason from the
+/// A node that was removed dials for as long as it runs. A rejection for the same reason from the
 /// same machine is not logged again for this long.
 const SAME_AGAIN: Duration = Duration::from_secs(3_600);
 /// The most machines and reasons that are remembered for that.
@@ -50,7 +50,7 @@ struct Open {
 /// The rate limiter for log lines about rejected handshakes.
 #[derive(Debug, Default)]
 struct RefusalLog {
-    /// Lines written, less those that the passed time has earned back.
+    /// The tokens of the rate limit that are used up.
     lines: u32,
     /// The start of the current interval.
     since: Option<Instant>,
@@ -61,9 +61,9 @@ struct RefusalLog {
 }
 
 impl RefusalLog {
-    /// Whether the log has said this lately. If not, it is about to.
-    fn was_said(&mut self, reason: String, now: Instant) -> bool {
-        self.reasons.retain(|_, said| now - *said < SAME_AGAIN);
+    /// Whether this reason was logged recently. If not, it counts as logged from now on.
+    fn was_logged(&mut self, reason: String, now: Instant) -> bool {
+        self.reasons.retain(|_, logged| now - *logged < SAME_AGAIN);
         if self.reasons.contains_key(&reason) {
             return true;
         }
@@ -78,7 +78,7 @@ impl Connections {
     fn end(&mut self, number: u64) {
         self.handshakes.remove(&number);
         if let Some(open) = self.open.remove(&number) {
-            // If this has no receiver, the connection has just ended.
+            // A connection that has just ended has no receiver.
             let _ = open.stop.send(());
         }
     }
@@ -113,7 +113,7 @@ impl ConnectionRegistry {
     /// there are too many unfinished handshakes, the oldest one is cut: an honest handshake takes a
     /// moment, so the oldest is most likely an idle one.
     pub(super) fn enter(&self, number: u64) -> oneshot::Receiver<()> {
-        let mut connections = self.connections();
+        let mut connections = lock(&self.connections);
         if connections.handshakes.len() >= self.most_handshakes {
             connections.end_oldest_handshake();
         }
@@ -129,13 +129,13 @@ impl ConnectionRegistry {
 
     /// Cuts the connection with the oldest unfinished handshake. Returns false when there is none.
     pub(super) fn end_oldest_handshake(&self) -> bool {
-        self.connections().end_oldest_handshake()
+        lock(&self.connections).end_oldest_handshake()
     }
 
-    /// Notes that a connection has finished its handshake, and whose it is. Ends the oldest
+    /// Notes that a connection has finished its handshake, and its member. Ends the oldest
     /// connection of a member that has too many.
     pub(super) fn finish_handshake(&self, number: u64, member: Option<NodeId>) {
-        let mut connections = self.connections();
+        let mut connections = lock(&self.connections);
         connections.handshakes.remove(&number);
         let Some(member) = member else { return };
         if let Some(open) = connections.open.get_mut(&number) {
@@ -157,14 +157,14 @@ impl ConnectionRegistry {
 
     /// Removes a connection that has ended.
     pub(super) fn leave(&self, number: u64) {
-        self.connections().end(number);
+        lock(&self.connections).end(number);
     }
 
     /// Counts a handshake with the machine `remote` that was rejected for a reason. Returns none
     /// when it should not be logged, and otherwise the number of rejections that were not logged
     /// before it.
     pub(super) fn refused(&self, remote: &str, reason: &str, now: Instant) -> Option<u64> {
-        let mut connections = self.connections();
+        let mut connections = lock(&self.connections);
         let refused = &mut connections.refused;
         let since = *refused.since.get_or_insert(now);
         let earned = now.since(since).as_secs() / LINE_EARNED_IN.as_secs();
@@ -175,7 +175,7 @@ impl ConnectionRegistry {
         }
         // Each connection has a port of its own.
         let machine = remote.rsplit_once(':').map_or(remote, |(host, _)| host);
-        if refused.lines == MOST_LINES || refused.was_said(format!("{machine}: {reason}"), now) {
+        if refused.lines == MOST_LINES || refused.was_logged(format!("{machine}: {reason}"), now) {
             refused.unlogged += 1;
             return None;
         }
@@ -185,16 +185,10 @@ impl ConnectionRegistry {
 
     /// Tells all connections to end.
     pub(super) fn end_all(&self) {
-        let all = std::mem::take(&mut *self.connections());
+        let all = std::mem::take(&mut *lock(&self.connections));
         for open in all.open.into_values() {
             let _ = open.stop.send(());
         }
-    }
-
-    fn connections(&self) -> MutexGuard<'_, Connections> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,68 +2,74 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName};
-use tonic::Status;
 use tonic::codegen::BoxFuture;
 use tonic::server::NamedService;
 
+use super::grpc::unknown_method;
 use super::message_budget::{BudgetedBody, MessageBudget};
-use super::{Body, Holding, RequestBody};
+use super::{Body, ClientMemory};
+use crate::runtime;
+use crate::tls::handshake::Peer;
+
+/// The body of a request as it arrives.
+pub type RequestBody = tonic::body::Body;
 
 /// A request as it arrives on a connection.
 pub type Request = http::Request<RequestBody>;
 
-/// The connection that a request arrived on.
-#[derive(Clone, Debug)]
-pub struct Connection<P> {
-    /// The address of the other side.
-    pub remote: String,
-    /// The peer's identity, from the handshake.
-    pub peer: P,
-    /// Memory that messages of this connection use.
-    pub holding: Arc<Holding>,
-}
-
-impl<P> Connection<P> {
-    /// Describes a new connection.
-    #[must_use]
-    pub fn new(remote: String, peer: P) -> Self {
-        Self {
-            remote,
-            peer,
-            holding: Arc::default(),
-        }
-    }
-}
+/// The response to a [`Request`].
+pub type Response = http::Response<Body>;
 
 /// The header in which a member names the user whose request it forwards. Nobody else may set it.
 pub const FORWARDED_USER: HeaderName = HeaderName::from_static("quorate-user");
 
-/// A [`Connection::peer`] that may prove who the user behind a request is.
-pub trait ProvenUser: Send + Sync + 'static {
-    /// The name of the user, from a client certificate. `headers` are those of the request.
-    fn user<'a>(&'a self, headers: &'a HeaderMap) -> Option<&'a str>;
+/// The connection that a request arrived on.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// The address of the other side.
+    pub remote: String,
+    /// The identity of the other side, from the handshake.
+    pub peer: Peer,
+    pub(super) memory: Arc<ClientMemory>,
 }
 
-/// A peer without a certificate proves nothing.
-impl ProvenUser for () {
-    fn user<'a>(&'a self, _: &'a HeaderMap) -> Option<&'a str> {
-        None
+impl Connection {
+    /// Describes a new connection.
+    #[must_use]
+    pub fn new(remote: String, peer: Peer) -> Self {
+        Self {
+            remote,
+            peer,
+            memory: Arc::default(),
+        }
+    }
+
+    /// The user whom a client certificate proves for a request with these headers.
+    ///
+    /// A member that forwards a request names the user who has shown it a certificate. Its word is
+    /// enough, because each member that may forward may also hold all data one day.
+    #[must_use]
+    pub fn user<'a>(&'a self, headers: &'a HeaderMap) -> Option<&'a str> {
+        match &self.peer {
+            Peer::Client { user } => user.as_deref(),
+            Peer::Node { .. } => str::from_utf8(headers.get(FORWARDED_USER)?.as_bytes()).ok(),
+            Peer::NodeAsClient(_) | Peer::Stranger { .. } => None,
+        }
     }
 }
 
-/// Answers requests. `P` is the peer's identity from the handshake.
-pub trait Handler<P>: Send + Sync + 'static {
-    /// Answers one request. The future is dropped when the caller disconnects or its deadline
+/// Serves requests.
+pub trait Handler: Send + Sync + 'static {
+    /// Serves one request. The future is dropped when the caller disconnects or its deadline
     /// passes.
     fn handle(
         self: Arc<Self>,
-        connection: Arc<Connection<P>>,
+        connection: Arc<Connection>,
         request: Request,
-    ) -> impl Future<Output = http::Response<Body>> + Send + 'static;
+    ) -> runtime::BoxFuture<'static, Response>;
 }
 
 /// Several of tonic's generated servers on one port. Each finds the [`Connection`] in the
@@ -87,15 +93,15 @@ impl Services {
         self
     }
 
-    /// Answers a request. Its unfinished messages count towards `budget`.
-    pub async fn call<P: Send + Sync + 'static>(
+    /// Serves a request. Its unfinished messages count towards `budget`.
+    pub async fn call(
         &self,
-        connection: Arc<Connection<P>>,
+        connection: Arc<Connection>,
         request: Request,
         budget: Option<Arc<MessageBudget>>,
     ) -> http::Response<Body> {
         let Some(service) = self.find(request.uri().path()) else {
-            return unknown(request.uri().path());
+            return unknown_method(request.uri().path()).into_http();
         };
         let mut request = request.map(|body| BudgetedBody::new(body, budget));
         request.extensions_mut().insert(connection);
@@ -119,19 +125,14 @@ impl fmt::Debug for Services {
     }
 }
 
-impl<P: Clone + Send + Sync + 'static> Handler<P> for Services {
-    async fn handle(
+impl Handler for Services {
+    fn handle(
         self: Arc<Self>,
-        connection: Arc<Connection<P>>,
+        connection: Arc<Connection>,
         request: Request,
-    ) -> http::Response<Body> {
-        self.call(connection, request, None).await
+    ) -> runtime::BoxFuture<'static, Response> {
+        Box::pin(async move { self.call(connection, request, None).await })
     }
-}
-
-/// The response for an unknown path.
-pub(crate) fn unknown(path: &str) -> http::Response<Body> {
-    Status::unimplemented(format!("unknown service or method {path}")).into_http()
 }
 
 /// The type that tonic generates for a service.

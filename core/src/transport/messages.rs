@@ -1,139 +1,206 @@
-//! The messages of a client that sends a stream of them.
+//! Receives the messages of a request, within the limits on their size, memory and time.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use futures_util::stream::Stream;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
 use prost::Message;
 use tonic::Status;
 
 use super::deadline::within;
-use super::grpc::{cut_off, decode, fill, length, next, respond_stream};
-use super::request_budget::{HEAD, UNCOUNTED_BYTES};
-use super::{Body, Holding, Limits, Outgoing, Request, RequestBody};
-use crate::runtime::{self, Instant};
+use super::request_budget::{HEAD, RequestMemory, UNCOUNTED_BYTES};
+use super::{ClientMemory, Limits, RequestBody};
+use crate::etcd_error::EtcdError;
+use crate::runtime::{self, Elapsed, Instant};
 
-/// Serves a call in which both sides send as many messages as they like. `call` gets the requests
-/// and returns the answers, of which the next is made when the client has taken the one before.
-pub fn bidirectional<Q, A, S>(
-    request: Request,
-    limits: &Arc<Limits>,
-    holding: &Arc<Holding>,
-    call: impl FnOnce(Messages<Q>) -> S,
-) -> http::Response<Body>
-where
-    Q: Message + Default,
-    A: Outgoing + 'static,
-    S: Stream<Item = Result<A, Status>> + Send + 'static,
-{
-    let messages = Messages {
-        body: request.into_body(),
-        arrived: BytesMut::new(),
-        due: None,
-        has_ended: false,
-        limits: Arc::clone(limits),
-        holding: Arc::clone(holding),
-        kind: PhantomData,
-    };
-    respond_stream(call(messages), limits, holding)
+/// The request messages of a streaming call.
+pub struct Messages<Q>(Receiver, PhantomData<fn() -> Q>);
+
+struct Receiver {
+    /// None when the client has sent its last message.
+    body: Option<RequestBody>,
+    /// Bytes that belong to no returned message yet.
+    arrived: BytesMut,
+    /// The deadline of the message whose first bytes have arrived.
+    due: Option<Instant>,
+    limits: Arc<Limits>,
+    client: Arc<ClientMemory>,
 }
 
-/// The requests of a call, one after the other.
-pub struct Messages<Q> {
-    body: RequestBody,
-    /// Bytes that no message was made of yet.
-    arrived: BytesMut,
-    /// When the message whose first bytes have arrived must be complete.
-    due: Option<Instant>,
-    has_ended: bool,
-    limits: Arc<Limits>,
-    holding: Arc<Holding>,
-    kind: PhantomData<fn() -> Q>,
+impl<Q> Messages<Q> {
+    pub(super) fn new(body: RequestBody, limits: &Arc<Limits>, client: &Arc<ClientMemory>) -> Self {
+        let receiver = Receiver {
+            body: Some(body),
+            arrived: BytesMut::new(),
+            due: None,
+            limits: Arc::clone(limits),
+            client: Arc::clone(client),
+        };
+        Self(receiver, PhantomData)
+    }
 }
 
 impl<Q: Message + Default> Messages<Q> {
-    /// Waits for the next message, for as long as it takes to begin. `None` when the client has
-    /// sent its last one. The future may be dropped and called again: no byte is lost.
+    /// Waits for the next message. The time limit starts with its first byte. Returns `None` when
+    /// the client has sent its last message. No byte is lost if the future is dropped.
     ///
     /// # Errors
-    /// When the client has gone away, or sends something else than a message that may be sent.
+    /// When the client has disconnected, or its message is invalid, late or gets no memory.
     pub async fn next(&mut self) -> Result<Option<Q>, Status> {
-        if self.arrived.is_empty() && !self.begin().await? {
-            return Ok(None);
-        }
-        let whole = match self.whole()? {
-            Some(whole) => whole,
-            None => {
-                // Kept, because the caller may drop this future at each event and call again.
-                let limit = self.limits.bounds().receive;
-                let due = *self.due.get_or_insert_with(|| runtime::now() + limit);
-                let received = within(Some(due - runtime::now()), self.receive()).await;
-                received.map_err(|_elapsed| {
-                    Status::deadline_exceeded("a request message did not arrive in time")
-                })??
-            }
-        };
-        self.due = None;
-        self.limits.count_received(whole);
-        decode(take(&mut self.arrived, whole)).map(Some)
-    }
-
-    /// Waits for the first bytes of a message. Returns false when there will be none.
-    async fn begin(&mut self) -> Result<bool, Status> {
-        if !self.has_ended {
-            match next(&mut self.body).await? {
-                Some(chunk) => self.arrived.extend_from_slice(&chunk),
-                None => self.has_ended = true,
-            }
-        }
-        Ok(!self.has_ended)
-    }
-
-    /// The length of the first message with its head, if all of it has arrived.
-    fn whole(&self) -> Result<Option<usize>, Status> {
-        if self.arrived.len() < HEAD {
-            return Ok(None);
-        }
-        let whole = HEAD + length(&self.arrived, &self.limits)?;
-        Ok((self.arrived.len() >= whole).then_some(whole))
-    }
-
-    /// Receives the rest of a message that has begun, and returns its length with its head.
-    async fn receive(&mut self) -> Result<usize, Status> {
-        let Self {
-            body,
-            arrived,
-            limits,
-            holding,
-            ..
-        } = self;
-        while arrived.len() < HEAD {
-            let chunk = next(body).await?.ok_or_else(cut_off)?;
-            arrived.extend_from_slice(&chunk);
-        }
-        let whole = HEAD + length(arrived, limits)?;
-        let mut room = limits.room(holding);
-        room.claim(whole - HEAD).await?;
-        room.grow(arrived.len()).await?;
-        fill(arrived, whole, body, &mut room, false).await?;
-        if room.is_beyond() {
-            fill(arrived, whole, body, &mut room, true).await?;
-        }
-        Ok(whole)
+        self.0.next().await?.map(decode).transpose()
     }
 }
 
-/// Takes the first message, which has `whole` bytes with its head. Neither the message nor the rest
-/// keeps a large buffer alive: no budget counts it any more, and a stream may last for months.
-fn take(arrived: &mut BytesMut, whole: usize) -> Bytes {
-    let message = Bytes::copy_from_slice(&arrived[HEAD..whole]);
-    if whole > UNCOUNTED_BYTES {
-        *arrived = BytesMut::from(&arrived[whole..]);
+impl Receiver {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let Some(body) = &mut self.body else {
+            return Ok(None);
+        };
+        let (arrived, limits) = (&mut self.arrived, &*self.limits);
+        if arrived.is_empty() {
+            let Some(chunk) = next_chunk(body).await? else {
+                self.body = None;
+                return Ok(None);
+            };
+            arrived.extend_from_slice(&chunk);
+        }
+        let end = match message_end(arrived, limits)? {
+            Some(end) if end <= arrived.len() => end,
+            _ => {
+                // The deadline is kept, because the caller may drop this future at each event.
+                let now = runtime::now();
+                let due = *self.due.get_or_insert(now + limits.bounds.receive);
+                let mut memory = RequestMemory::new(limits, &self.client);
+                let completed = complete(arrived, body, limits, &mut memory);
+                within(Some(due - now), completed).await.map_err(late)??
+            }
+        };
+        self.due = None;
+        limits.received.add(end as u64);
+        Ok(Some(take(arrived, end)))
+    }
+}
+
+/// Takes the first message, which ends at `end`. Neither the message nor the rest keeps a large
+/// buffer alive: no budget counts that buffer any more, and a stream may last for months.
+fn take(arrived: &mut BytesMut, end: usize) -> Bytes {
+    let message = Bytes::copy_from_slice(&arrived[HEAD..end]);
+    if end > UNCOUNTED_BYTES {
+        *arrived = BytesMut::from(&arrived[end..]);
     } else {
-        arrived.advance(whole);
+        arrived.advance(end);
     }
     message
+}
+
+/// Receives the only message of a unary call. Returns it with the memory that it counts for.
+pub(super) async fn receive_only<'a>(
+    mut body: RequestBody,
+    limits: &'a Limits,
+    client: &'a ClientMemory,
+) -> Result<(Bytes, RequestMemory<'a>), Status> {
+    let mut memory = RequestMemory::new(limits, client);
+    let receiving = async {
+        let first = next_chunk(&mut body).await?.unwrap_or_default();
+        let is_whole = message_end(&first, limits)? == Some(first.len());
+        let (message, has_more) = if is_whole && first.len() <= HEAD + UNCOUNTED_BYTES {
+            // The usual case. The chunk is part of the connection's read buffer. Without the copy,
+            // a value that waits in the log would keep that whole buffer alive.
+            (Bytes::copy_from_slice(&first[HEAD..]), false)
+        } else {
+            let mut arrived = BytesMut::from(first);
+            let end = complete(&mut arrived, &mut body, limits, &mut memory).await?;
+            let has_more = arrived.len() > end;
+            (arrived.freeze().slice(HEAD..), has_more)
+        };
+        if has_more || (!body.is_end_stream() && next_chunk(&mut body).await?.is_some()) {
+            let why = "grpc: more than one request message for a unary call";
+            return Err(Status::internal(why));
+        }
+        Ok(message)
+    };
+    let received = within(Some(limits.bounds.receive), receiving).await;
+    let message = received.map_err(late)??;
+    limits.received.add((HEAD + message.len()) as u64);
+    Ok((message, memory))
+}
+
+/// Receives the rest of the first message in `arrived`, and returns where that message ends.
+async fn complete(
+    arrived: &mut BytesMut,
+    body: &mut RequestBody,
+    limits: &Limits,
+    memory: &mut RequestMemory<'_>,
+) -> Result<usize, Status> {
+    let end = loop {
+        match message_end(arrived, limits)? {
+            Some(end) => break end,
+            None => append_chunk(arrived, body).await?,
+        }
+    };
+    memory.claim(end - HEAD).await?;
+    memory.grow(arrived.len()).await?;
+    // The buffer grows as bytes arrive, so a length that was only claimed takes no memory.
+    while arrived.len() < end && !memory.exceeds_budget() {
+        // Appended before it is counted: a caller may drop this future while it waits for memory.
+        append_chunk(arrived, body).await?;
+        memory.grow(arrived.len()).await?;
+    }
+    // Only one message may exceed the budget, so it has to hurry. Other messages of its connection
+    // may block it for one timeout, while they wait for memory.
+    let hurried = within(Some(limits.bounds.timeout * 2), async {
+        while arrived.len() < end {
+            append_chunk(arrived, body).await?;
+        }
+        Ok(end)
+    });
+    hurried.await.map_err(|_| EtcdError::TooManyRequests)?
+}
+
+/// The length of the first message in `bytes` with its head. None while the head is incomplete.
+fn message_end(bytes: &[u8], limits: &Limits) -> Result<Option<usize>, Status> {
+    let Some(&[compressed, ref length @ ..]) = bytes.first_chunk::<HEAD>() else {
+        return Ok(None);
+    };
+    if compressed != 0 {
+        let why = "grpc: compressed messages are not supported";
+        return Err(Status::unimplemented(why));
+    }
+    let (length, limit) = (u32::from_be_bytes(*length) as usize, limits.bounds.message);
+    if length > limit {
+        return Err(Status::resource_exhausted(format!(
+            "grpc: received message larger than max ({length} vs. {limit})"
+        )));
+    }
+    Ok(Some(HEAD + length))
+}
+
+async fn append_chunk(arrived: &mut BytesMut, body: &mut RequestBody) -> Result<(), Status> {
+    let cut_off = || Status::internal("grpc: the request ended inside a message");
+    arrived.extend_from_slice(&next_chunk(body).await?.ok_or_else(cut_off)?);
+    Ok(())
+}
+
+/// The next bytes of a body. Trailers end the body.
+async fn next_chunk(body: &mut RequestBody) -> Result<Option<Bytes>, Status> {
+    while let Some(frame) = body.frame().await {
+        match frame?.into_data() {
+            Ok(data) if data.is_empty() => {}
+            data => return Ok(data.ok()),
+        }
+    }
+    Ok(None)
+}
+
+fn late(_: Elapsed) -> Status {
+    Status::deadline_exceeded("the request message did not arrive in time")
+}
+
+pub(super) fn decode<Q: Message + Default>(message: Bytes) -> Result<Q, Status> {
+    Q::decode(message)
+        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
 
 #[cfg(test)]

@@ -11,22 +11,20 @@
 //! | `connection_registry.rs` | the open connections of a listener, and limits on handshakes |
 //! | `session.rs` | the life of one connection |
 //! | `write_buffer.rs` | sends the frames of several requests in one system call |
-//! | `idle.rs` | idle detection |
 //! | `tracked.rs` | what a response keeps and counts until it is sent |
-//! | `handler.rs` | [`Handler`]: answers requests; [`Services`]: the same for tonic's generated servers |
-//! | `grpc.rs` | [`grpc::unary`]: one request message, one response, without tonic's buffers |
-//! | `messages.rs` | [`bidirectional`]: both sides send streams of messages |
+//! | `handler.rs` | [`Handler`]: serves requests; [`Services`]: the same for tonic's generated servers |
+//! | `grpc.rs` | [`grpc::Call`]: the server's side of a gRPC call |
+//! | `messages.rs` | receives request messages; [`Messages`]: a stream of them |
 //! | `request_budget.rs` | [`Limits`]: memory of clients' messages |
 //! | `message_budget.rs` | [`MessageBudget`]: memory of members' unfinished messages |
 //! | `response_budget.rs` | memory of responses that clients have not read yet |
-//! | `response_ledger.rs` | which response gets that memory, and which client loses it |
-//! | `revocable.rs` | [`handle_forwarded`]: an unread response ends without its connection |
+//! | `client_memory.rs` | one client's share of both budgets; [`handle_forwarded`]: clients behind a spare |
 //! | `outgoing.rs` | what is counted and sent at once: a message, [`Fragmented`] ones, or a [`Part`] of one |
-//! | `body.rs`, `request_body.rs` | [`Body`]: what is sent; [`RequestBody`]: what arrives |
+//! | `body.rs` | [`Body`]: what is sent |
 //! | `deadline.rs` | the `grpc-timeout` header |
 //! | `protocol_sniff.rs` | HTTP/2 or HTTP/1.1, by the first bytes |
-//! | `secure.rs` | [`Secure`] and [`Dial`]: the interface for TLS |
-//! | `uds_authority.rs` | [`PlainLocal`]: clients on a Unix socket, which send a path as `:authority` |
+//! | `secure.rs` | [`Secure`] and [`Dial`]: where TLS comes in |
+//! | `uds_authority.rs` | clients on a Unix socket, which send a path as `:authority` |
 //! | `channel.rs` | [`Channel`]: the client half |
 //! | `hyper_rt.rs` | hyper's executor and timer, from the runtime |
 //!
@@ -35,21 +33,18 @@
 
 mod body;
 mod channel;
+mod client_memory;
 mod connection_registry;
 pub mod deadline;
 pub mod grpc;
 mod handler;
 mod hyper_rt;
-mod idle;
 mod message_budget;
 mod messages;
 mod outgoing;
 mod protocol_sniff;
-mod request_body;
 mod request_budget;
 mod response_budget;
-mod response_ledger;
-mod revocable;
 mod secure;
 mod server;
 mod session;
@@ -59,19 +54,19 @@ mod tracked;
 mod uds_authority;
 mod write_buffer;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use body::Body;
 pub use channel::{Channel, ChannelBody, ChannelOptions, LongLived, ResponseTimeout, was_not_sent};
-pub(crate) use handler::unknown;
-pub use handler::{Connection, FORWARDED_USER, Handler, ProvenUser, Request, Services};
+use client_memory::ClientMemory;
+pub use client_memory::{handle_forwarded, name_client};
+pub use handler::{Connection, FORWARDED_USER, Handler, Request, RequestBody, Response, Services};
 pub use message_budget::{BudgetedBody, MessageBudget};
-pub use messages::{Messages, bidirectional};
+pub use messages::Messages;
 pub use outgoing::{Fragmented, Outgoing, Part};
-pub use request_body::RequestBody;
-pub use request_budget::{Bounds, Holding, Limits, UNCOUNTED_BYTES};
-pub use revocable::{handle_forwarded, name_client};
-pub use secure::{Dial, Plain, PlainDial, Secure};
+pub use request_budget::{Bounds, Limits, UNCOUNTED_BYTES};
+pub use secure::{Dial, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
-pub use uds_authority::PlainLocal;
 
 /// The paths of our own services begin with this. All others belong to the etcd API.
 pub const OWN_SERVICES: &str = "/quorate.";
@@ -87,7 +82,12 @@ pub const JOIN_MESSAGE_BYTES: usize = 16 * 1024;
 /// size.
 pub const PEER_MESSAGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The largest response of a leader to commands. A small command may answer with everything that it
+/// The largest response of a leader to commands. A small command may return everything that it
 /// deleted. A response that cannot be received is an unknown outcome for every command of its
 /// batch.
 pub const RESPONSE_BYTES: usize = 1 << 30;
+
+/// Locks a mutex, also after a panic. A panic ends one request, and must not end the others.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,4 +1,4 @@
-//! What is encoded, counted and sent as one frame of a response's body.
+//! The unit that is encoded, counted and sent as one frame of a response's body.
 
 use bytes::{BufMut as _, BytesMut};
 use prost::Message;
@@ -7,10 +7,10 @@ use super::request_budget::HEAD;
 
 /// A message, several messages, or a part of one.
 pub trait Outgoing: Send + Sync {
-    /// The bytes that it takes on the wire.
+    /// The length on the wire, in bytes.
     fn wire_length(&self) -> usize;
 
-    /// Appends these bytes to `buffer`.
+    /// Appends the encoded bytes to `buffer`.
     ///
     /// # Panics
     /// When a message is longer than its head can state, which is 4 GiB.

@@ -4,11 +4,9 @@
 //! health pages of the same port. An HTTP/2 connection without negotiation begins with 24 fixed
 //! bytes that no HTTP/1.1 request can begin with.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::io::{self, Cursor};
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt as _;
 
 use crate::runtime::Stream;
 
@@ -22,7 +20,7 @@ pub(super) enum Protocol {
 }
 
 /// Reads until the protocol is known. The returned stream yields those bytes again.
-pub(super) async fn detect<S: Stream>(mut stream: S) -> io::Result<(Protocol, Replayed<S>)> {
+pub(super) async fn detect(mut stream: impl Stream) -> io::Result<(Protocol, impl Stream)> {
     let mut read = [0; HTTP2.len()];
     let mut end = 0;
     let protocol = loop {
@@ -37,69 +35,9 @@ pub(super) async fn detect<S: Stream>(mut stream: S) -> io::Result<(Protocol, Re
             break Protocol::Http1;
         }
     };
-    let replayed = Replayed {
-        stream,
-        read,
-        start: 0,
-        end,
-    };
-    Ok((protocol, replayed))
-}
-
-/// A stream that yields its first bytes again.
-pub(super) struct Replayed<S> {
-    stream: S,
-    read: [u8; HTTP2.len()],
-    /// `read[start..end]` is still to be yielded.
-    start: usize,
-    end: usize,
-}
-
-impl<S: Stream> AsyncRead for Replayed<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let this = &mut *self;
-        if this.start == this.end {
-            return Pin::new(&mut this.stream).poll_read(context, buffer);
-        }
-        let count = buffer.remaining().min(this.end - this.start);
-        buffer.put_slice(&this.read[this.start..this.start + count]);
-        this.start += count;
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: Stream> AsyncWrite for Replayed<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
+    let (reader, writer) = tokio::io::split(stream);
+    let reader = Cursor::new(read[..end].to_vec()).chain(reader);
+    Ok((protocol, tokio::io::join(reader, writer)))
 }
 
 #[cfg(test)]

@@ -8,27 +8,24 @@
 //! for ever. So one message at a time, the one that waits longest, may exceed the budget. The
 //! others are rejected when they have waited too long.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
+use super::ClientMemory;
 use super::deadline::within;
-use super::response_budget::Answers;
-use super::revocable::Revoker;
+use super::response_budget::ResponseBudget;
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 
-/// Before each message stand a flag for compression and a length of four bytes.
+/// The head of a message: a flag for compression and a length of four bytes.
 pub(super) const HEAD: usize = 5;
 /// A message up to this size is not counted, nor are the first bytes of a larger one. The number of
 /// connections times the number of streams bounds them.
 pub const UNCOUNTED_BYTES: usize = 4 * 1024;
 
-/// The limits.
+/// The limits on the size, the memory and the time of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// The largest request message, in bytes.
@@ -40,79 +37,24 @@ pub struct Bounds {
     pub connection: usize,
     /// How long a request message may take to arrive.
     pub receive: Duration,
-    /// The most bytes of all large responses together, until their clients have read them. A larger
-    /// one may pass when it is alone. A further quarter is reserved for clients with few bytes.
-    pub answers: usize,
-    /// How long a large request waits for memory before it is rejected. A response waits for this
-    /// time plus `unread`.
+    /// How long a large request waits for memory before it is rejected.
     pub timeout: Duration,
-    /// How long a client may read nothing while others wait for the memory of its responses.
-    pub stalled: Duration,
-    /// How long a client may take to read a response while others wait for the memory.
-    pub unread: Duration,
+    /// The most bytes of all large responses together, until their clients have read them. As many
+    /// bytes again may wait for memory. One client gets half of each.
+    pub responses: usize,
+    /// How long a client may take to read a response while other responses wait for the memory.
+    pub write_deadline: Duration,
 }
 
 /// Keeps the memory of messages within [`Bounds`], over all connections that share it.
 #[derive(Debug)]
 pub struct Limits {
-    bounds: Bounds,
+    pub(super) bounds: Bounds,
     requests: Semaphore,
     /// The permit to exceed the budget.
     beyond: Semaphore,
-    answers: Arc<Answers>,
-    received: Counter,
-}
-
-/// The memory that one connection uses.
-#[derive(Debug, Default)]
-pub struct Holding {
-    /// Created with the size of the first limits that apply. Most connections never need it.
-    share: Arc<OnceLock<Semaphore>>,
-    cut: Notify,
-    /// The response that ends in place of the connection.
-    response: Option<Revoker>,
-    /// The bytes of its large responses that have memory or wait for it.
-    pub(super) responses: Arc<AtomicUsize>,
-    /// On a spare's connection: `responses` of each of the spare's clients.
-    forwarded: Mutex<BTreeMap<u32, Weak<AtomicUsize>>>,
-    /// The bytes of large responses that the client has read.
-    pub(super) read_bytes: Counter,
-}
-
-impl Holding {
-    /// For one forwarded call, whose response can end alone. Its request counts for the connection,
-    /// and its response for the spare's `client`.
-    pub(super) fn for_call(&self, client: u32, response: Revoker) -> Self {
-        let clients = self.forwarded.lock();
-        let mut clients = clients.unwrap_or_else(PoisonError::into_inner);
-        let known = clients.get(&client).and_then(Weak::upgrade);
-        let responses = known.unwrap_or_else(|| {
-            clients.retain(|_, responses| responses.strong_count() > 0);
-            let responses = Arc::default();
-            clients.insert(client, Arc::downgrade(&responses));
-            responses
-        });
-        Self {
-            share: Arc::clone(&self.share),
-            response: Some(response),
-            responses,
-            ..Self::default()
-        }
-    }
-
-    /// Frees the memory of unread responses.
-    pub(super) fn cut(&self) {
-        match &self.response {
-            Some(response) => response.revoke(),
-            None => self.cut.notify_one(),
-        }
-    }
-
-    /// Completes when the connection has to end, because its client does not read responses and
-    /// others need the memory.
-    pub(super) async fn is_cut(&self) {
-        self.cut.notified().await;
-    }
+    pub(super) responses: ResponseBudget,
+    pub(super) received: Counter,
 }
 
 impl Limits {
@@ -128,15 +70,10 @@ impl Limits {
         Self {
             requests: Semaphore::new(bounds.requests),
             beyond: Semaphore::new(1),
-            answers: Arc::new(Answers::new(&bounds)),
+            responses: ResponseBudget::new(&bounds),
             received: Counter::default(),
             bounds,
         }
-    }
-
-    /// Counts a message of so many bytes that has arrived.
-    pub(super) fn count_received(&self, bytes: usize) {
-        self.received.add(bytes as u64);
     }
 
     /// The bytes of all messages that have arrived.
@@ -146,27 +83,7 @@ impl Limits {
 
     /// The bytes of all responses.
     pub fn sent_bytes(&self) -> u64 {
-        self.answers.sent_bytes()
-    }
-
-    pub(super) const fn bounds(&self) -> &Bounds {
-        &self.bounds
-    }
-
-    pub(super) const fn answers(&self) -> &Arc<Answers> {
-        &self.answers
-    }
-
-    /// An empty permit for one message of a connection.
-    pub(super) const fn room<'a>(&'a self, holding: &'a Holding) -> RequestMemory<'a> {
-        RequestMemory {
-            limits: self,
-            holding,
-            share: None,
-            arrived: 0,
-            budget: None,
-            beyond: None,
-        }
+        self.responses.sent.get()
     }
 
     /// Takes `bytes` of a budget, or the permit to exceed it.
@@ -196,7 +113,7 @@ enum Taken<'a> {
 #[derive(Debug)]
 pub(super) struct RequestMemory<'a> {
     limits: &'a Limits,
-    holding: &'a Holding,
+    client: &'a ClientMemory,
     share: Option<SemaphorePermit<'a>>,
     /// Bytes that have memory.
     arrived: usize,
@@ -204,10 +121,21 @@ pub(super) struct RequestMemory<'a> {
     beyond: Option<SemaphorePermit<'a>>,
 }
 
-impl RequestMemory<'_> {
-    /// Whether the message exceeds the budget. It gets little time, because only one message may do
-    /// so.
-    pub(super) const fn is_beyond(&self) -> bool {
+impl<'a> RequestMemory<'a> {
+    /// No memory yet, for one message of `client`.
+    pub(super) const fn new(limits: &'a Limits, client: &'a ClientMemory) -> Self {
+        Self {
+            limits,
+            client,
+            share: None,
+            arrived: 0,
+            budget: None,
+            beyond: None,
+        }
+    }
+
+    /// Whether this is the one message that may exceed the budget.
+    pub(super) const fn exceeds_budget(&self) -> bool {
         self.beyond.is_some()
     }
 
@@ -221,7 +149,7 @@ impl RequestMemory<'_> {
         }
         let limits = self.limits;
         let share = || Semaphore::new(limits.bounds.connection);
-        let share = self.holding.share.get_or_init(share);
+        let share = self.client.requests.get_or_init(share);
         match limits.take(share, length).await? {
             Taken::Bytes(permit) => self.share = Some(permit),
             Taken::Beyond(permit) => self.beyond = Some(permit),
@@ -232,9 +160,9 @@ impl RequestMemory<'_> {
     /// Takes memory for the message when `arrived` bytes of it are here.
     ///
     /// # Errors
-    /// When there is none for too long.
+    /// When no memory is free for too long.
     pub(super) async fn grow(&mut self, arrived: usize) -> Result<(), Status> {
-        if arrived <= UNCOUNTED_BYTES || arrived <= self.arrived || self.is_beyond() {
+        if arrived <= UNCOUNTED_BYTES || arrived <= self.arrived || self.exceeds_budget() {
             return Ok(());
         }
         let limits = self.limits;

@@ -1,158 +1,203 @@
 //! Memory of responses that wait for their clients to read them.
 //!
 //! Flow control lets a client read as slowly as it likes, and the response stays in memory until
-//! then. All large responses share a budget. Slow readers are left alone while the budget suffices.
-//! When a response waits for memory, the [`Ledger`] names the connections to cut. Of a spare's
-//! connection only single streams are cut: see `revocable.rs`.
+//! then. Three rules bound the memory of large responses:
+//!
+//! 1. **One budget.** Responses get their bytes in the order of arrival. A waiting response is in
+//!    memory too, not yet encoded. So the queue is as large as the budget, and refuses the rest.
+//! 2. **A cap for each client:** half of the budget and half of the queue. So one client that
+//!    never reads delays nobody.
+//! 3. **A write deadline.** A response that waits takes the memory of responses that have missed
+//!    the deadline, the oldest first. Slow readers are left alone while the budget suffices.
+//!
+//! Several clients that never read can fill the budget and the queue together. The large responses
+//! of others then wait for some deadlines, or are refused.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use super::Holding;
 use super::deadline::within;
-use super::outgoing::Outgoing;
 use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
-use super::response_ledger::{Ledger, STALLED_SWEEPS, Ticket, Turn};
+use super::{ClientMemory, Outgoing, lock};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::{self, Instant};
 
-/// The error in place of a response that gets no memory. After this one etcd's clients repeat a
+/// The error in place of a response that gets no memory. After this error etcd's clients repeat a
 /// read, resume a watch, and know that a write may have been applied. "Too many requests" would end
 /// the first two, and deny the write.
 const NO_MEMORY: EtcdError = EtcdError::Timeout;
 
-/// Bytes of responses, over all connections.
+/// A waiting response looks for overdue ones this often within one write deadline.
+const CHECKS_PER_DEADLINE: u32 = 4;
+/// A response gives up on a pool after this many write deadlines. A full queue takes three at most.
+const MAX_DEADLINES: u32 = 4;
+
+/// The budget for the responses of all connections.
 #[derive(Debug)]
-pub(super) struct Answers {
-    ledger: Mutex<Ledger>,
-    /// The time between two sweeps of the ledger.
-    interval: Duration,
-    last_sweep: Mutex<Option<Instant>>,
-    /// A response waits for this many intervals. That is longer than any reader may take.
-    timeout: u32,
-    sent: Counter,
+pub(super) struct ResponseBudget {
+    shared: Arc<Pool>,
+    client_cap: usize,
+    write_deadline: Duration,
+    /// Numbers the responses in the order in which they got memory.
+    next_number: AtomicU64,
+    /// The bytes of all responses that were encoded.
+    pub(super) sent: Counter,
 }
 
-impl Answers {
+/// Bytes for responses: the whole budget, or the share of one client.
+#[derive(Debug)]
+pub(super) struct Pool {
+    free: Arc<Semaphore>,
+    /// The bytes that may still join the queue.
+    queue: Semaphore,
+    /// The responses that have memory and were not revoked, by their numbers.
+    holders: Mutex<BTreeMap<u64, Holder>>,
+}
+
+#[derive(Clone, Debug)]
+struct Holder {
+    bytes: u32,
+    due: Instant,
+    client: Arc<ClientMemory>,
+}
+
+impl ResponseBudget {
     pub(super) fn new(bounds: &Bounds) -> Self {
-        let interval = bounds.stalled / STALLED_SWEEPS;
-        let intervals = |time: Duration| time.div_duration_f64(interval) as u32;
         Self {
-            ledger: Mutex::new(Ledger::new(bounds.answers, intervals(bounds.unread))),
-            interval,
-            last_sweep: Mutex::default(),
-            timeout: intervals(bounds.unread + bounds.timeout),
+            shared: Pool::new(bounds.responses),
+            client_cap: bounds.responses / 2,
+            write_deadline: bounds.write_deadline,
+            next_number: AtomicU64::new(0),
             sent: Counter::default(),
         }
     }
 
-    /// The bytes of all responses that were encoded.
-    pub(super) fn sent_bytes(&self) -> u64 {
-        self.sent.get()
-    }
-
-    /// Encodes `answer` for a client behind `connection`.
+    /// Encodes a response. Its memory counts until the last of the returned bytes is dropped.
     ///
     /// # Errors
-    /// When it is too large for a message, too many responses wait for memory, or there is none for
-    /// too long.
+    /// When the response is too large for a message, the queue is full, or the wait is too long.
     pub(super) async fn encode(
-        self: &Arc<Self>,
-        answer: &impl Outgoing,
-        connection: &Arc<Holding>,
+        &self,
+        response: &dyn Outgoing,
+        client: &Arc<ClientMemory>,
     ) -> Result<Bytes, Status> {
-        let length = answer.wire_length();
+        let length = response.wire_length();
         if u32::try_from(length).is_err() {
             return Err(Status::resource_exhausted(format!(
-                "grpc: an answer of {length} bytes cannot be sent"
+                "grpc: a response of {length} bytes cannot be sent"
             )));
         }
-        let room = if length <= HEAD + UNCOUNTED_BYTES {
-            None
-        } else {
-            Some(self.room(length, connection).await?)
+        let encoded = || {
+            self.sent.add(length as u64);
+            let mut buffer = BytesMut::with_capacity(length);
+            response.write_to(&mut buffer);
+            buffer
         };
-        self.sent.add(length as u64);
-        let mut buffer = BytesMut::with_capacity(length);
-        answer.write_to(&mut buffer);
-        Ok(match room {
-            None => buffer.freeze(),
-            Some(room) => Bytes::from_owner(Kept { buffer, room }),
+        if length <= HEAD + UNCOUNTED_BYTES {
+            return Ok(encoded().freeze());
+        }
+        // In a box, so that the future of a small response stays small.
+        let reserved = Box::pin(self.reserve(length, client)).await;
+        let mut counted = reserved.ok_or(NO_MEMORY)?;
+        counted.buffer = encoded();
+        Ok(Bytes::from_owner(counted))
+    }
+
+    /// Takes memory from the client's share and from the budget. A response that is larger than a
+    /// share counts as the whole share.
+    async fn reserve(&self, length: usize, client: &Arc<ClientMemory>) -> Option<Counted> {
+        let bytes = u32::try_from(length.min(self.client_cap)).ok()?;
+        let own = client.responses.get_or_init(|| Pool::new(self.client_cap));
+        let _own_place = own.queue.try_acquire_many(bytes).ok()?;
+        let _place = self.shared.queue.try_acquire_many(bytes).ok()?;
+        let own_permit = own.acquire(bytes, self.write_deadline).await?;
+        let permit = self.shared.acquire(bytes, self.write_deadline).await?;
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let holder = Holder {
+            bytes,
+            due: runtime::now() + self.write_deadline,
+            client: Arc::clone(client),
+        };
+        let permits = [(own, own_permit), (&self.shared, permit)].map(|(pool, permit)| {
+            lock(&pool.holders).insert(number, holder.clone());
+            (Arc::clone(pool), permit)
+        });
+        Some(Counted {
+            buffer: BytesMut::new(),
+            number,
+            permits,
+        })
+    }
+}
+
+impl Pool {
+    fn new(bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            free: Arc::new(Semaphore::new(bytes)),
+            queue: Semaphore::new(bytes),
+            holders: Mutex::default(),
         })
     }
 
-    /// Takes `length` bytes of the budget, or all of it for a larger response.
-    async fn room(
-        self: &Arc<Self>,
-        length: usize,
-        connection: &Arc<Holding>,
-    ) -> Result<ResponseMemory, EtcdError> {
-        let (ticket, turn) = self.ledger().enter(length, connection);
-        // Made before the wait, so that a dropped future leaves the queue.
-        let answers = Arc::clone(self);
-        let memory = ResponseMemory { ticket, answers };
-        if let Some(turn) = turn {
-            self.wait(turn).await?;
-        }
-        Ok(memory)
-    }
-
-    /// Waits for memory. The waiting responses drive the sweeps, so an idle node makes none.
-    async fn wait(&self, mut turn: Turn) -> Result<(), EtcdError> {
-        for _ in 0..self.timeout {
-            match within(Some(self.interval), &mut turn).await {
-                Ok(turn) => return turn.map_err(|_dropped| NO_MEMORY),
-                Err(_elapsed) => self.sweep_if_due(runtime::now()),
+    /// Waits for `bytes`. The waiting responses enforce the deadline, so an idle node has no timer.
+    async fn acquire(&self, bytes: u32, write_deadline: Duration) -> Option<OwnedSemaphorePermit> {
+        let mut permit = pin!(Arc::clone(&self.free).acquire_many_owned(bytes));
+        for _ in 0..MAX_DEADLINES * CHECKS_PER_DEADLINE {
+            match within(Some(write_deadline / CHECKS_PER_DEADLINE), &mut permit).await {
+                Ok(permit) => return permit.ok(),
+                Err(_elapsed) => self.revoke_overdue(bytes),
             }
         }
-        Err(NO_MEMORY)
+        None
     }
 
-    fn sweep_if_due(&self, now: Instant) {
-        let last = self.last_sweep.lock();
-        let mut last = last.unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| now.since(last) < self.interval) {
-            return;
-        }
-        *last = Some(now);
-        let overdue = self.ledger().sweep();
-        // Not under the ledger's lock, which a response takes when it is dropped.
-        for connection in overdue {
-            connection.cut();
+    /// Revokes responses that have missed their deadline, until they free the `wanted` bytes.
+    fn revoke_overdue(&self, mut wanted: u32) {
+        while wanted > 0
+            && let Some(holder) = self.take_overdue()
+        {
+            wanted = wanted.saturating_sub(holder.bytes);
+            // The lock is free here. A response takes it when the response is dropped.
+            holder.client.revoke();
         }
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn take_overdue(&self) -> Option<Holder> {
+        let mut holders = lock(&self.holders);
+        let oldest = holders.first_entry()?;
+        (oldest.get().due <= runtime::now()).then(|| oldest.remove())
     }
 }
 
-/// Memory for one response, or its place in the queue. It is returned when this is dropped.
-struct ResponseMemory {
-    ticket: Ticket,
-    answers: Arc<Answers>,
-}
-
-impl Drop for ResponseMemory {
-    fn drop(&mut self) {
-        self.answers.ledger().leave(self.ticket);
-    }
-}
-
-/// The bytes of a response. HTTP/2 keeps parts of them until they are sent, and the last part
+/// The bytes of a large response. HTTP/2 keeps parts of them until they are sent, and the last part
 /// returns the memory.
-struct Kept {
+struct Counted {
     buffer: BytesMut,
-    #[expect(dead_code, reason = "held for its drop")]
-    room: ResponseMemory,
+    number: u64,
+    permits: [(Arc<Pool>, OwnedSemaphorePermit); 2],
 }
 
-impl AsRef<[u8]> for Kept {
+impl AsRef<[u8]> for Counted {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        for (pool, _permit) in &self.permits {
+            lock(&pool.holders).remove(&self.number);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

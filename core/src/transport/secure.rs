@@ -1,94 +1,82 @@
-//! The interface for TLS: a wrapper around each accepted stream, and a way to dial.
-//!
-//! The handshake yields a [`Secure::Peer`]: the peer's identity, and the exporter that binds a
-//! signature to this connection. Every handler gets it with the request.
+//! Where TLS comes in: the handshake on an accepted stream, and the ways to dial.
 
-use std::future::Future;
 use std::io;
 
-use crate::ids::NodeId;
+use super::uds_authority::with_valid_authority;
 use crate::runtime::{self, Stream};
+use crate::tls::handshake::{NodeDial, NodeTls, Peer};
 
-/// Turns an accepted stream into the one that HTTP uses.
-pub trait Secure<S: Stream>: Send + Sync + 'static {
-    /// The stream that HTTP uses.
-    type Stream: Stream;
-    /// The peer's identity, from the handshake.
-    type Peer: Clone + Send + Sync + 'static;
-
-    /// Runs the accepting side of the handshake. The server limits its time.
-    ///
-    /// # Errors
-    /// When the peer is not authenticated, or disconnects.
-    fn accept(
-        &self,
-        stream: S,
-    ) -> impl Future<Output = io::Result<(Self::Stream, Self::Peer)>> + Send;
-
-    /// Whether a peer is not authenticated and gets a short, narrow connection. By default, none
-    /// is.
-    fn is_stranger(&self, _peer: &Self::Peer) -> bool {
-        false
-    }
-
-    /// The member at the other end, if it is one. The connections of a member are limited. By
-    /// default, no peer is a member.
-    fn member(&self, _peer: &Self::Peer) -> Option<NodeId> {
-        None
-    }
-
-    /// Completes when a peer loses its authorization; its connection is cut then. By default,
-    /// never.
-    fn unauthorized(&self, _peer: &Self::Peer) -> impl Future<Output = ()> + Send {
-        std::future::pending()
-    }
-}
-
-/// No protection: the plain stream, with an unknown peer.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Plain;
-
-impl<S: Stream> Secure<S> for Plain {
-    type Stream = S;
-    type Peer = ();
-
-    async fn accept(&self, stream: S) -> io::Result<(S, ())> {
-        Ok((stream, ()))
-    }
-}
-
-/// Reaches the peer of a [`super::Channel`]. Called for each connection, so that an address may
-/// change.
-pub trait Dial: Send + Sync + 'static {
-    /// The stream that HTTP uses.
-    type Stream: Stream;
-
-    /// Opens a connection and runs its handshake. The channel limits its time.
-    ///
-    /// # Errors
-    /// When no peer answers, or the wrong one.
-    fn dial(&self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
-}
-
-/// Dials one address without protection.
+/// How a listener protects its connections.
 #[derive(Clone, Debug)]
-pub struct PlainDial {
-    address: String,
+pub enum Secure {
+    /// Not at all. Every peer is an unknown client.
+    Plain,
+    /// As `Plain`, on a Unix socket. Any `:authority` is accepted.
+    PlainLocal,
+    /// TLS for clients of the etcd API, which must show a certificate of the cluster.
+    Clients(NodeTls),
+    /// TLS for members and for strangers that ask to join.
+    Peers(NodeTls),
+    /// As `Plain`, but every peer is a stranger.
+    #[cfg(test)]
+    Strangers,
 }
 
-impl PlainDial {
-    /// Dials `address`, `host:port`.
-    pub fn new(address: impl Into<String>) -> Self {
-        Self {
-            address: address.into(),
+impl Secure {
+    /// Runs the accepting side of the handshake. Returns the stream for HTTP and the peer.
+    pub(super) async fn accept(
+        &self,
+        stream: Box<dyn Stream>,
+    ) -> io::Result<(Box<dyn Stream>, Peer)> {
+        match self {
+            Self::Plain => Ok((stream, Peer::ANONYMOUS)),
+            Self::PlainLocal => Ok((with_valid_authority(stream), Peer::ANONYMOUS)),
+            // In boxes, so that the task of a connection does not keep the state of a handshake.
+            Self::Clients(tls) => Box::pin(tls.accept_client(stream)).await,
+            Self::Peers(tls) => Box::pin(tls.accept_peer(stream)).await,
+            #[cfg(test)]
+            Self::Strangers => Ok((stream, Peer::Stranger { exporter: [0; 32] })),
+        }
+    }
+
+    /// Completes when `peer` loses its authorization.
+    pub(super) async fn unauthorized(&self, peer: &Peer) {
+        match self {
+            Self::Clients(tls) | Self::Peers(tls) => tls.unauthorized(peer).await,
+            _ => std::future::pending().await,
         }
     }
 }
 
-impl Dial for PlainDial {
-    type Stream = Box<dyn Stream>;
+/// Reaches the peer of a [`super::Channel`]. The channel dials for each connection, so an address
+/// may change.
+pub trait Dial: Send + Sync + 'static {
+    /// Opens a connection and runs its handshake. The channel limits the time.
+    ///
+    /// # Errors
+    /// When no peer responds, or the wrong one.
+    fn dial(&self) -> impl Future<Output = io::Result<Box<dyn Stream>>> + Send;
+}
 
+impl Dial for NodeDial {
     async fn dial(&self) -> io::Result<Box<dyn Stream>> {
-        runtime::connect(&self.address).await
+        self.connect().await
+    }
+}
+
+/// Dials one address without protection.
+#[derive(Clone, Debug)]
+pub struct PlainDial(String);
+
+impl PlainDial {
+    /// Dials `address`, `host:port`.
+    pub fn new(address: impl Into<String>) -> Self {
+        Self(address.into())
+    }
+}
+
+impl Dial for PlainDial {
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+        runtime::connect(&self.0).await
     }
 }

@@ -1,15 +1,13 @@
 //! Accepts connections up to a limit, and ends all of them at shutdown.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
 use super::connection_registry::ConnectionRegistry;
-use super::session::Arrival;
 use super::{Handler, Secure, session};
-use crate::runtime::{self, Instant, Listener, Stream};
+use crate::runtime::{self, BoxFuture, Instant, Listener};
 
 /// Whether a listener also speaks HTTP/1.1, which health probes do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +18,7 @@ pub enum Http1 {
     Refused,
 }
 
-/// Limits for peers that are not authenticated ([`Secure::is_stranger`]).
+/// Limits for peers that are not authenticated and may only ask to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Strangers {
     /// Connections at a time. A further one is closed at once.
@@ -41,8 +39,8 @@ impl Strangers {
 }
 
 /// Flow-control windows: bytes that the other side may send before the receiver takes them. A
-/// request that waits keeps its bytes in the connection's window. A few of them must not fill it,
-/// or requests in progress would wait for them.
+/// request that waits keeps its bytes in the connection's window. A few waiting requests must not
+/// fill that window, or they would block the requests in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Windows {
     /// The window of one request.
@@ -69,8 +67,8 @@ impl Windows {
         stream: 2 << 20,
         connection: 5 << 20,
     };
-    /// For responses that a spare passes on. Its clients may never read them, so the window of the
-    /// connection holds those of all its streams.
+    /// For responses that a spare forwards. Its clients may never read them, so the connection's
+    /// window is larger than the windows of all its streams together.
     pub const FORWARDED: Self = Self {
         stream: 64 << 10,
         connection: 128 << 20,
@@ -108,7 +106,7 @@ pub struct ServerOptions {
     pub idle_timeout: Duration,
     /// How often a silent connection gets a keepalive ping.
     pub keepalive_interval: Duration,
-    /// How long the answer to a ping may take.
+    /// How long the response to a ping may take.
     pub keepalive_timeout: Duration,
     /// How long requests in progress may go on after GOAWAY.
     pub drain_timeout: Duration,
@@ -120,8 +118,8 @@ pub struct ServerOptions {
 /// would waste CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A listener logs the same problem once in this time at most: it may last, and come back with
-/// every connection.
+/// The least time between two log lines about the same problem. A problem may recur with every
+/// connection.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 /// When a problem was last logged.
@@ -129,7 +127,7 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 struct LastLogged(Option<Instant>);
 
 impl LastLogged {
-    /// Whether the problem, which is there `now`, has to be logged.
+    /// Whether an occurrence of the problem at `now` has to be logged.
     fn is_due(&mut self, now: Instant) -> bool {
         let is_due = self.0.is_none_or(|last| now - last >= LOG_PAUSE);
         if is_due {
@@ -139,18 +137,15 @@ impl LastLogged {
     }
 }
 
-/// Serves connections from `listener` until `stop` completes. Returns when the last of them has
-/// ended.
-pub async fn serve<S, H>(
+/// Serves connections from `listener` until `stop` completes. The future completes when the last
+/// connection has ended. It is boxed so that only this crate compiles hyper's server.
+pub fn serve(
     listener: Box<dyn Listener>,
-    secure: S,
-    handler: Arc<H>,
+    secure: Secure,
+    handler: Arc<dyn Handler>,
     options: ServerOptions,
-    stop: impl Future<Output = ()> + Send,
-) where
-    S: Secure<Box<dyn Stream>>,
-    H: Handler<S::Peer>,
-{
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
     let server = Arc::new(Server {
         registry: ConnectionRegistry::new(&options),
         request_slots: Arc::new(Semaphore::new(options.max_requests as usize)),
@@ -160,31 +155,26 @@ pub async fn serve<S, H>(
         options,
     });
     let slots = Arc::new(Semaphore::new(server.options.max_connections as usize));
-    tokio::select! {
-        biased;
-        () = stop => {}
-        () = accept::<S, H>(&server, &listener, &slots) => {}
-    }
-    // The operating system now refuses new connections, so that clients go elsewhere at once.
-    drop(listener);
-    server.registry.end_all();
-    let all = slots.acquire_many(server.options.max_connections).await;
-    drop(all.expect("the semaphore is never closed"));
+    Box::pin(async move {
+        tokio::select! {
+                biased;
+                () = stop => {}
+                () = accept(&server, &*listener, &slots) => {}
+        }
+        // The operating system now refuses new connections, so that clients go elsewhere at once.
+        drop(listener);
+        server.registry.end_all();
+        let all = slots.acquire_many(server.options.max_connections).await;
+        drop(all.expect("the semaphore is never closed"));
+    })
 }
 
 /// Accepts connections for ever.
-async fn accept<S, H>(
-    server: &Arc<Server<S, H>>,
-    listener: &Box<dyn Listener>,
-    slots: &Arc<Semaphore>,
-) where
-    S: Secure<Box<dyn Stream>>,
-    H: Handler<S::Peer>,
-{
+async fn accept(server: &Arc<Server>, listener: &dyn Listener, slots: &Arc<Semaphore>) {
     let mut number = 0;
     let (mut failure, mut shortage) = (LastLogged::default(), LastLogged::default());
     loop {
-        let (stream, remote) = match listener.accept().await {
+        let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 if failure.is_due(runtime::now()) {
@@ -198,7 +188,7 @@ async fn accept<S, H>(
         // Taken after accepting, so that a handshake is cut only for a connection that needs its
         // slot.
         if !server.finds_slot(slots) && shortage.is_due(runtime::now()) {
-            // Clients only see that they get no answer.
+            // Clients only see that they get no response.
             tracing::warn!(
                 listener = server.options.name,
                 limit = server.options.max_connections,
@@ -208,15 +198,10 @@ async fn accept<S, H>(
         let slot = Arc::clone(slots).acquire_owned().await;
         let slot = slot.expect("the semaphore is never closed");
         number += 1;
-        let arrival = Arrival {
-            number,
-            stream,
-            remote,
-            stop: server.registry.enter(number),
-        };
+        let stop = server.registry.enter(number);
         let server = Arc::clone(server);
-        drop(runtime::spawn(async move {
-            session::run::<S, H>(&server, arrival).await;
+        runtime::spawn_detached(Box::pin(async move {
+            session::run(&server, number, accepted, stop).await;
             server.registry.leave(number);
             drop(slot);
         }));
@@ -224,9 +209,9 @@ async fn accept<S, H>(
 }
 
 /// State that all connections of a listener share.
-pub(super) struct Server<S, H> {
-    pub(super) secure: S,
-    pub(super) handler: Arc<H>,
+pub(super) struct Server {
+    pub(super) secure: Secure,
+    pub(super) handler: Arc<dyn Handler>,
     pub(super) options: ServerOptions,
     pub(super) registry: ConnectionRegistry,
     /// One permit for each request in progress.
@@ -236,7 +221,7 @@ pub(super) struct Server<S, H> {
     pub(super) own_request_slots: Arc<Semaphore>,
 }
 
-impl<S, H> Server<S, H> {
+impl Server {
     /// Whether there is a slot for one more connection, or will be in a moment: silent connections
     /// must not lock clients out, so the oldest unfinished handshake is cut if necessary.
     fn finds_slot(&self, slots: &Semaphore) -> bool {

@@ -15,9 +15,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
-use super::Secure;
 use crate::runtime::Stream;
 
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -38,22 +37,15 @@ const SYMBOLS_BY_BITS: [u32; 31] = [
     29, 0, 4,
 ];
 
-/// No protection, and any `:authority`.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct PlainLocal;
-
-impl<S: Stream> Secure<S> for PlainLocal {
-    type Stream = Named<S>;
-    type Peer = ();
-
-    async fn accept(&self, stream: S) -> io::Result<(Named<S>, ())> {
-        Ok((Named::new(stream), ()))
-    }
+/// The same stream, with a valid `:authority` in each request.
+pub(super) fn with_valid_authority(stream: Box<dyn Stream>) -> Box<dyn Stream> {
+    let (reader, writer) = tokio::io::split(stream);
+    Box::new(tokio::io::join(Named::new(reader), writer))
 }
 
 /// A stream that replaces `:authority` in the HTTP/2 requests that are read from it.
 #[derive(Debug)]
-pub struct Named<S> {
+struct Named<S> {
     stream: S,
     state: State,
     /// Bytes that were read, with an incomplete frame.
@@ -289,36 +281,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Named<S> {
         buffer.put_slice(&this.output[..part]);
         this.output.advance(part);
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Named<S> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
     }
 }
 

@@ -7,20 +7,20 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::runtime::Stream;
 
-/// Bytes that wait at most. Longer writes are not copied.
+/// The size of the buffer. Longer writes are not copied.
 const LIMIT: usize = 16 << 10;
 
 /// The stream that the connection reads and writes.
 pub(super) struct Gathered<S>(Arc<Mutex<Output<S>>>);
 
-/// A connection, and the stream that it has.
+/// A connection that sends its buffered writes at the end of each poll.
 pub(super) struct Sending<F, S> {
     pub(super) connection: F,
     pub(super) stream: Gathered<S>,
@@ -57,12 +57,12 @@ impl<S: Stream> Gathered<S> {
 
     /// Never contended: a connection uses its stream only while it is polled.
     fn lock(&self) -> MutexGuard<'_, Output<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        super::lock(&self.0)
     }
 }
 
 impl<S: Stream> Output<S> {
-    /// Sends what waits, followed by `slices`. Returns the number of bytes sent of the latter.
+    /// Sends the buffer, followed by `slices`. Returns how many bytes of `slices` were sent.
     fn poll_send(
         &mut self,
         context: &mut Context<'_>,
@@ -134,7 +134,7 @@ impl<S: Stream> AsyncWrite for Gathered<S> {
             return Poll::Ready(Ok(0));
         }
         if output.waiting.len() + length > LIMIT {
-            // TLS keeps what it has taken, so it has to send that first.
+            // TLS buffers the bytes that it has accepted. It has to send them first.
             if output.is_dirty {
                 ready!(Pin::new(&mut output.stream).poll_flush(context))?;
                 output.is_dirty = false;

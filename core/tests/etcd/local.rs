@@ -24,7 +24,7 @@ use quorate::state::{
 };
 use quorate::storage::free_pages::Shrink;
 use quorate::storage::sqlite::{Databases, OpenMode};
-use quorate::transport::{Channel, Http1, Plain, ServerOptions, Strangers, Windows, serve};
+use quorate::transport::{Channel, Http1, Secure, ServerOptions, Strangers, Windows, serve};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::dialling::channel;
@@ -332,7 +332,13 @@ impl Served {
             drain_timeout: Duration::from_secs(1),
             http1: Http1::Served,
         };
-        let serving = serve(listener, Plain, api, options, std::future::pending());
+        let serving = serve(
+            listener,
+            Secure::Plain,
+            api,
+            options,
+            Box::pin(std::future::pending()),
+        );
         Self {
             node,
             address,

@@ -29,8 +29,8 @@ use quorate::tls::name::{node_dns, server_name};
 use quorate::tls::peer::stored_hash;
 use quorate::tls::{KeyHash, NodeSubject, PrivateKey, PublicKey};
 use quorate::transport::{
-    Body, Channel, ChannelOptions, Connection, Dial, Handler, Http1, JOIN_MESSAGE_BYTES, Request,
-    ServerOptions, Services, Strangers, Windows, serve,
+    Channel, ChannelOptions, Connection, Dial, Handler, Http1, JOIN_MESSAGE_BYTES, Request,
+    Response, Secure, ServerOptions, Services, Strangers, Windows, serve,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Status;
@@ -162,7 +162,14 @@ pub(super) async fn cluster() -> Cluster {
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = Address::parse(&listener.local_address()).unwrap();
     let server = runtime::spawn(async move {
-        serve(listener, tls, doors, options(), std::future::pending()).await;
+        serve(
+            listener,
+            Secure::Peers(tls),
+            doors,
+            options(),
+            Box::pin(std::future::pending()),
+        )
+        .await;
     });
     Cluster {
         address,
@@ -369,16 +376,14 @@ pub(super) async fn stranger(cluster: &Cluster) -> (JoinClient<Channel>, Exporte
         backoff_min: TIMEOUT,
         backoff_max: TIMEOUT,
     };
-    let dial = Once(Mutex::new(Some(stream)));
+    let dial = Once(Mutex::new(Some(Box::new(stream))));
     (JoinClient::new(Channel::new(dial, options)), exporter)
 }
 
-struct Once<S>(Mutex<Option<S>>);
+struct Once(Mutex<Option<Box<dyn runtime::Stream>>>);
 
-impl<S: runtime::Stream> Dial for Once<S> {
-    type Stream = S;
-
-    async fn dial(&self) -> std::io::Result<S> {
+impl Dial for Once {
+    async fn dial(&self) -> std::io::Result<Box<dyn runtime::Stream>> {
         let stream = self.0.lock().unwrap().take();
         stream.ok_or_else(|| std::io::ErrorKind::NotConnected.into())
     }
@@ -583,8 +588,15 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
     let server = runtime::spawn(async move {
-        let stop = std::future::pending();
-        serve(listener, its_tls, Arc::new(doors), options(), stop).await;
+        let stop = Box::pin(std::future::pending());
+        serve(
+            listener,
+            Secure::Peers(its_tls),
+            Arc::new(doors),
+            options(),
+            stop,
+        )
+        .await;
     });
     for node in [victim, impostor] {
         let row = members.view.members.get_mut(&NodeId(node)).unwrap();
@@ -600,13 +612,13 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
 /// Serves nothing, because only the handshake counts.
 struct Silence;
 
-impl<P: Send + Sync + 'static> Handler<P> for Silence {
-    async fn handle(
+impl Handler for Silence {
+    fn handle(
         self: Arc<Self>,
-        _connection: Arc<Connection<P>>,
+        _connection: Arc<Connection>,
         _request: Request,
-    ) -> http::Response<Body> {
-        Status::unimplemented("nothing").into_http()
+    ) -> runtime::BoxFuture<'static, Response> {
+        Box::pin(async move { Status::unimplemented("nothing").into_http() })
     }
 }
 
@@ -614,11 +626,11 @@ impl<P: Send + Sync + 'static> Handler<P> for Silence {
 async fn removal_ends_a_members_connection_to_the_client_api() {
     let members = Members::of(cluster().await).await;
     let view = SharedView::new(members.view.clone());
-    let api = members.tls(0xb, view.clone(), &[]).api();
+    let api = Secure::Clients(members.tls(0xb, view.clone(), &[]));
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
     let server = runtime::spawn(async move {
-        let stop = std::future::pending();
+        let stop = Box::pin(std::future::pending());
         serve(listener, api, Arc::new(Silence), options(), stop).await;
     });
     let trusted = members.view.trusted.clone();

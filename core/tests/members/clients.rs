@@ -28,7 +28,6 @@ use quorate::transport::{Channel, Dial};
 use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tonic::{Request, Status};
 
 use super::world::{World, block_on, options, rest};
@@ -159,12 +158,11 @@ struct TlsDial {
 }
 
 impl Dial for TlsDial {
-    type Stream = TlsStream<Box<dyn Stream>>;
-
-    async fn dial(&self) -> io::Result<Self::Stream> {
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
         let stream = runtime::connect(&self.address).await?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
-        connector.connect(server_name("localhost"), stream).await
+        let stream = connector.connect(server_name("localhost"), stream).await?;
+        Ok(Box::new(stream))
     }
 }
 

@@ -140,9 +140,13 @@ fn fragments_that_nobody_reads_count_against_the_budget() {
         };
         let (_client, mut unread) = watch().await;
         assert!(unread.message().await.unwrap().unwrap().fragment);
-        // The budget is too small for both, so the one that does not read is cut.
-        let (_client, mut second) = watch().await;
-        assert!(second.message().await.unwrap().unwrap().fragment);
+        // The budget holds three such responses. For the fourth, the oldest one is cut.
+        let mut others = Vec::new();
+        for _ in 0..3 {
+            let (client, mut other) = watch().await;
+            assert!(other.message().await.unwrap().unwrap().fragment);
+            others.push((client, other));
+        }
         let rest: Vec<_> = unread.take(39).collect().await;
         assert!(rest.iter().any(Result::is_err));
     });

@@ -1,4 +1,5 @@
-//! Clients that open many streams, or never read them. Other clients must not notice.
+//! Clients that open many streams, or never read them. One such client must not harm the others.
+//! Hundreds may delay their large responses.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use quorate::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate::proto::etcdserverpb::{
     PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use quorate::runtime;
 use quorate::transport::{Channel, LongLived, PlainDial, Windows};
 use tonic::{Code, Request, Status, Streaming};
 
@@ -42,9 +44,9 @@ async fn watch(
     for _ in 0..streams {
         let mut request = Request::new(stream::iter([create.clone()]).chain(stream::pending()));
         request.extensions_mut().insert(LongLived);
-        let mut answers = client.watch(request).await.unwrap().into_inner();
-        assert!(answers.message().await.unwrap().unwrap().created);
-        opened.push(answers);
+        let mut responses = client.watch(request).await.unwrap().into_inner();
+        assert!(responses.message().await.unwrap().unwrap().created);
+        opened.push(responses);
     }
     opened
 }
@@ -92,7 +94,8 @@ pub(super) struct Delay {
     pub(super) repeats: usize,
 }
 
-/// Clients of `node` leave more events unread than may wait for memory. Others get every response.
+/// Clients of `node` leave more events unread than may wait for memory. Another client gets every
+/// response, and has to repeat reads only if the unread events are on many connections.
 pub(super) fn fill_the_memory_of_responses(node: &str, connections: usize) -> Delay {
     let world = with_spare();
     block_on(async {
@@ -107,13 +110,13 @@ pub(super) fn fill_the_memory_of_responses(node: &str, connections: usize) -> De
         for key in ["key1", "key2", "key3", "key"] {
             kv.put(put_at(key, 1 << 20)).await.unwrap();
         }
-        // etcd's clients repeat a read that is unavailable. Only a burst of many connections can
-        // push one out of the queue, and this burst is over after two times.
-        let most_repeats = if connections > 1 { 3 } else { 0 };
+        // etcd's clients repeat a read that is unavailable. Only many connections can fill the
+        // queue, and it has room again after the write deadline.
+        let most_repeats = if connections > 1 { 60 } else { 0 };
         let (mut longest, mut repeats) = (Duration::ZERO, 0);
         for (range_end, keys) in [("kez", 4), ("", 1)].repeat(5) {
             let began = Instant::now();
-            let answer = loop {
+            let response = loop {
                 let mut request = Request::new(RangeRequest {
                     key: "key".into(),
                     range_end: range_end.into(),
@@ -123,18 +126,19 @@ pub(super) fn fill_the_memory_of_responses(node: &str, connections: usize) -> De
                 match kv.range(request).await {
                     Err(status) if status.code() == Code::Unavailable && repeats < most_repeats => {
                         repeats += 1;
+                        runtime::sleep(Duration::from_millis(500)).await;
                     }
-                    answer => break answer.unwrap().into_inner(),
+                    response => break response.unwrap().into_inner(),
                 }
             };
-            assert_eq!(answer.kvs.len(), keys);
+            assert_eq!(response.kvs.len(), keys);
             longest = longest.max(began.elapsed());
         }
         kv.put(put_at("quiet", 1 << 20)).await.unwrap();
         assert_eq!(quiet[0].message().await.unwrap().unwrap().events.len(), 1);
         let read_late = unread
             .into_iter()
-            .map(async |mut answers| answers.message().await);
+            .map(async |mut responses| responses.message().await);
         let ended = join_all(read_late).await;
         assert!(
             ended.iter().any(Result::is_err),
@@ -175,8 +179,8 @@ fn thousands_of_idle_streams_are_served_and_one_too_many_is_refused_at_once() {
         let refused = put(world.channel("b"), 1).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: too many requests");
         put(world.channel("a"), 1).await.unwrap();
-        for mut answers in idle {
-            assert_eq!(answers.message().await.unwrap().unwrap().events.len(), 1);
+        for mut responses in idle {
+            assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
         }
     });
     clients::put(&world, "b", "key", "there is room again");

@@ -46,9 +46,7 @@ struct CountingDial {
 }
 
 impl Dial for CountingDial {
-    type Stream = Box<dyn runtime::Stream>;
-
-    async fn dial(&self) -> io::Result<Self::Stream> {
+    async fn dial(&self) -> io::Result<Box<dyn runtime::Stream>> {
         self.dials.fetch_add(1, Ordering::SeqCst);
         runtime::connect(&self.address).await
     }

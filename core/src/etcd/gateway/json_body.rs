@@ -222,7 +222,7 @@ mod tests {
         });
         let body = tonic::body::Body::new(StreamBody::new(frames));
         let watch = &METHODS[Method::find("/etcdserverpb.Watch/Watch").unwrap()];
-        Objects::new(body.into(), watch, Arc::new(Semaphore::new(1_000)))
+        Objects::new(body, watch, Arc::new(Semaphore::new(1_000)))
     }
 
     #[tokio::test(start_paused = true)]

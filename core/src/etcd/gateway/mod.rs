@@ -84,7 +84,7 @@ impl Gateway {
             let message = objects.next().await?;
             Ok::<_, Status>(message.map(|message| (Frame::data(message), objects)))
         });
-        let body = RequestBody::from(tonic::body::Body::new(StreamBody::new(frames)));
+        let body = RequestBody::new(StreamBody::new(frames));
         Ok((Request::from_parts(head, body), method))
     }
 }

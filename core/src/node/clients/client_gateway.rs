@@ -1,5 +1,5 @@
-//! The client port. A node with data answers itself; a spare forwards every request, serializable
-//! reads included, because it has no data.
+//! The client port. A node with data serves requests itself. A spare has no data, so it forwards
+//! every request, serializable reads included.
 //!
 //! A spare forwards under its own certificate. So it forwards only requests that have an
 //! [`Endpoint`], and over connections on which the receiver serves nothing else.
@@ -23,16 +23,16 @@ use crate::etcd_error::EtcdError;
 use crate::node::directory::node_record::RecordFile;
 use crate::node::discovery::known_members::KnownMembers;
 use crate::raft::replica::Replica;
-use crate::transport::grpc::ended;
+use crate::runtime::BoxFuture;
+use crate::transport::grpc::error_trailers;
 use crate::transport::{
-    Body, Channel, ChannelBody, Connection, FORWARDED_USER, Handler, LongLived, ProvenUser,
-    Request, ResponseTimeout, deadline, name_client, was_not_sent,
+    Body, Channel, ChannelBody, Connection, FORWARDED_USER, Handler, LongLived, Request, Response,
+    ResponseTimeout, deadline, name_client, was_not_sent,
 };
 
-/// How long the head of an answer may take when the caller states no deadline. A unary answer's
-/// head comes with the answer, which is late in a fail-over and very late after a physical
-/// compaction, and the member bounds whatever else it does. A connection that is dead ends a call
-/// long before.
+/// How long the headers of a response may take when the caller states no deadline. The headers of a
+/// unary response come with its message, which is late in a fail-over and very late after a
+/// physical compaction. Keepalive ends a call on a dead connection much earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Headers of HTTP/1.1 connections, which have no place in HTTP/2.
@@ -55,40 +55,40 @@ pub(crate) struct ClientGateway {
 }
 
 impl ClientGateway {
-    async fn forward(&self, request: Request) -> Result<http::Response<Body>, Status> {
+    async fn forward(&self, request: Request) -> Result<Response, Status> {
         let peers = self.replica.peers();
         let holders = self.members.holders();
         let slot = self.slots.take().ok_or(EtcdError::TooManyRequests)?;
         let connection = slot.connection;
         let channel = |node| peers.forwarding_channel(node, connection);
-        pass_on(holders.into_iter().map(channel), request, slot).await
+        forward_to(holders.into_iter().map(channel), request, slot).await
     }
 }
 
-/// Passes a request on to the first of the members with data that can be reached. Once it is sent
-/// it is never sent again.
-async fn pass_on(
+/// Forwards a request to the first member with data that can be reached. The request is never sent
+/// twice.
+async fn forward_to(
     members: impl Iterator<Item = Channel>,
     request: Request,
     slot: Slot,
-) -> Result<http::Response<Body>, Status> {
+) -> Result<Response, Status> {
     for mut member in members {
         match member.reach().await {
             Ok(()) => {
                 let request = prepared(request);
                 let has_deadline = request.headers().contains_key(deadline::HEADER);
-                let answer = member.call(request).await;
-                let answer = answer.map_err(|status| to_etcd_error(status, has_deadline))?;
-                let kind = answer.headers().get(CONTENT_TYPE);
+                let response = member.call(request).await;
+                let response = response.map_err(|status| to_etcd_error(status, has_deadline))?;
+                let kind = response.headers().get(CONTENT_TYPE);
                 let is_json = kind.is_some_and(|kind| kind == "application/json");
-                return Ok(answer.map(|body| {
-                    let passed = Passed {
+                return Ok(response.map(|body| {
+                    let forwarded = Forwarded {
                         body: Some(body),
                         has_deadline,
                         is_json,
                         _slot: slot,
                     };
-                    Body::from(tonic::body::Body::new(passed))
+                    Body::from(tonic::body::Body::new(forwarded))
                 }));
             }
             Err(error) => tracing::debug!(%error, "a member with data cannot be reached"),
@@ -104,22 +104,22 @@ fn to_etcd_error(status: Status, has_deadline: bool) -> Status {
         _ if was_not_sent(&status) => EtcdError::NoLeader.into(),
         Code::DeadlineExceeded if has_deadline => EtcdError::DeadlineExceeded.into(),
         Code::DeadlineExceeded | Code::Unavailable => EtcdError::TimeoutDueToConnectionLost.into(),
-        // The client's own doing.
+        // The client has caused this error.
         _ => status,
     }
 }
 
-/// An answer that is passed on. Where it breaks off, trailers say why, instead of a reset that says
-/// nothing.
-struct Passed {
+/// The body of a forwarded response. If it breaks off, trailers give the reason. A reset would give
+/// none.
+struct Forwarded {
     body: Option<ChannelBody>,
     has_deadline: bool,
-    /// Clients of the JSON API read no trailers. They would take the part for the whole.
+    /// Clients of the JSON API read no trailers. They would take a part for the whole response.
     is_json: bool,
     _slot: Slot,
 }
 
-impl http_body::Body for Passed {
+impl http_body::Body for Forwarded {
     type Data = Bytes;
     type Error = Status;
 
@@ -134,7 +134,7 @@ impl http_body::Body for Passed {
         Poll::Ready(frame.map(|frame| {
             let frame = frame.or_else(|status| {
                 self.body = None;
-                ended(&to_etcd_error(status, self.has_deadline))
+                error_trailers(&to_etcd_error(status, self.has_deadline))
             })?;
             let trailers = frame.trailers_ref().filter(|_| self.is_json);
             trailers
@@ -155,10 +155,10 @@ impl http_body::Body for Passed {
     }
 }
 
-/// Names the user of a request that is passed on, if a certificate proves who it is. A client that
+/// Names the user of a forwarded request, if a certificate proves the name. A client that
 /// names a user itself proves nothing.
-fn name_user(headers: &mut HeaderMap, peer: &impl ProvenUser) {
-    let user = peer.user(headers);
+fn name_user(headers: &mut HeaderMap, connection: &Connection) {
+    let user = connection.user(headers);
     let user = user.and_then(|user| HeaderValue::from_bytes(user.as_bytes()).ok());
     headers.remove(FORWARDED_USER);
     if let Some(user) = user {
@@ -170,8 +170,8 @@ fn prepared(request: Request) -> http::Request<tonic::body::Body> {
     let mut request = request.map(tonic::body::Body::new);
     *request.version_mut() = http::Version::HTTP_2;
     if !request.headers().contains_key(deadline::HEADER) {
-        // An answer that has begun may go on for as long as its caller listens; a connection that
-        // is dead ends it.
+        // A response that has begun may go on for as long as its caller reads. Keepalive ends it
+        // on a dead connection.
         request.extensions_mut().insert(LongLived);
         request
             .extensions_mut()
@@ -182,35 +182,37 @@ fn prepared(request: Request) -> http::Request<tonic::body::Body> {
     }
     let trailers = HeaderValue::from_static("trailers");
     request.headers_mut().entry("te").or_insert(trailers);
-    // The member's own scheme and name are put before the path.
+    // The channel adds its own scheme and authority.
     let path = request.uri().path_and_query().cloned();
     *request.uri_mut() = path.map_or_else(http::Uri::default, http::Uri::from);
     request
 }
 
-impl<P: ProvenUser> Handler<P> for ClientGateway {
-    async fn handle(
+impl Handler for ClientGateway {
+    fn handle(
         self: Arc<Self>,
-        connection: Arc<Connection<P>>,
+        connection: Arc<Connection>,
         mut request: Request,
-    ) -> http::Response<Body> {
+    ) -> BoxFuture<'static, Response> {
         if let Some(refusal) = self.hosts.refuse_web_page(&request) {
-            return refusal;
+            return Box::pin(std::future::ready(refusal));
         }
         let Some(endpoint) = Endpoint::of(&request) else {
-            return not_found(&request);
+            return Box::pin(std::future::ready(not_found(&request)));
         };
-        // A new standby cannot answer calls until it has caught up. Its pages say so.
+        // A new standby cannot serve calls until it has caught up. Its pages say so.
         let is_ready = || self.replica.committed().is_some() && self.replica.has_caught_up();
         let is_served = self.record.holds_log() && (endpoint == Endpoint::Page || is_ready());
         // Each node has metrics of its own.
         if is_served || endpoint == Endpoint::Metrics {
-            return Arc::clone(&self.api).handle(connection, request).await;
+            return Arc::clone(&self.api).handle(connection, request);
         }
-        name_user(request.headers_mut(), &connection.peer);
+        name_user(request.headers_mut(), &connection);
         name_client(request.headers_mut(), &connection);
-        let answered = self.forward(request);
-        answered.await.unwrap_or_else(Status::into_http)
+        Box::pin(async move {
+            let forwarded = self.forward(request).await;
+            forwarded.unwrap_or_else(Status::into_http)
+        })
     }
 }
 
@@ -224,71 +226,74 @@ mod tests {
 
     use super::*;
     use crate::runtime::{self, Task};
-    use crate::tls::handshake::ApiPeer;
+    use crate::tls::handshake::Peer;
     use crate::transport::{
-        ChannelOptions, Http1, Plain, PlainDial, ServerOptions, Strangers, Windows, serve,
+        ChannelOptions, Http1, PlainDial, Secure, ServerOptions, Strangers, Windows, serve,
     };
 
-    /// Answers when it may, with a head at once for a path that asks for it.
+    /// Responds when its gate opens. Below `/head/` it sends the headers at once.
     #[derive(Default)]
     struct Member {
         calls: AtomicUsize,
         gate: Arc<Notify>,
     }
 
-    impl Handler<()> for Member {
-        async fn handle(
+    impl Handler for Member {
+        fn handle(
             self: Arc<Self>,
-            _: Arc<Connection<()>>,
+            _: Arc<Connection>,
             request: Request,
-        ) -> http::Response<Body> {
-            self.calls.fetch_add(1, Ordering::SeqCst);
-            let path = request.uri().path();
-            if let Some(kind) = path.strip_prefix("/head/") {
-                let gate = Arc::clone(&self.gate);
-                let never = futures_util::stream::once(async move {
-                    gate.notified().await;
-                    Ok::<_, Status>(Frame::data(Bytes::from_static(b"late")))
-                });
-                let body = http_body_util::StreamBody::new(never);
-                let head = http::Response::builder().header(CONTENT_TYPE, kind);
-                return head.body(tonic::body::Body::new(body).into()).unwrap();
-            }
-            self.gate.notified().await;
-            http::Response::new(Body::page("an answer"))
+        ) -> BoxFuture<'static, Response> {
+            Box::pin(async move {
+                self.calls.fetch_add(1, Ordering::SeqCst);
+                let path = request.uri().path();
+                if let Some(kind) = path.strip_prefix("/head/") {
+                    let gate = Arc::clone(&self.gate);
+                    let never = futures_util::stream::once(async move {
+                        gate.notified().await;
+                        Ok::<_, Status>(Frame::data(Bytes::from_static(b"late")))
+                    });
+                    let body = http_body_util::StreamBody::new(never);
+                    let head = http::Response::builder().header(CONTENT_TYPE, kind);
+                    return head.body(tonic::body::Body::new(body).into()).unwrap();
+                }
+                self.gate.notified().await;
+                http::Response::new(Body::page("a response"))
+            })
         }
     }
 
     /// Has no data.
     struct Spare(Vec<Channel>);
 
-    impl Handler<()> for Spare {
-        async fn handle(
+    impl Handler for Spare {
+        fn handle(
             self: Arc<Self>,
-            _: Arc<Connection<()>>,
+            _: Arc<Connection>,
             request: Request,
-        ) -> http::Response<Body> {
-            let slot = ForwardingSlots::new().take().unwrap();
-            let answered = pass_on(self.0.iter().cloned(), request, slot);
-            answered.await.unwrap_or_else(Status::into_http)
+        ) -> BoxFuture<'static, Response> {
+            Box::pin(async move {
+                let slot = ForwardingSlots::new().take().unwrap();
+                let forwarded = forward_to(self.0.iter().cloned(), request, slot);
+                forwarded.await.unwrap_or_else(Status::into_http)
+            })
         }
     }
 
     #[test]
     fn only_a_certificate_names_the_user_of_a_forwarded_request() {
-        let named = |peer: &dyn Fn(&mut HeaderMap)| {
+        let named = |peer| {
             let mut headers = HeaderMap::new();
             headers.insert(FORWARDED_USER, HeaderValue::from_static("root"));
-            peer(&mut headers);
+            name_user(&mut headers, &Connection::new(String::new(), peer));
             let user = headers.get(FORWARDED_USER);
             user.map(|user| user.to_str().unwrap().to_owned())
         };
-        let alice = ApiPeer::Client {
+        let alice = Peer::Client {
             user: Some("alice".to_owned()),
         };
-        let certified = named(&|headers| name_user(headers, &alice));
-        assert_eq!(certified.as_deref(), Some("alice"));
-        assert_eq!(named(&|headers| name_user(headers, &())), None);
+        assert_eq!(named(alice).as_deref(), Some("alice"));
+        assert_eq!(named(Peer::ANONYMOUS), None);
     }
 
     struct Served {
@@ -297,7 +302,7 @@ mod tests {
         stop: oneshot::Sender<()>,
     }
 
-    async fn served<H: Handler<()>>(handler: Arc<H>) -> Served {
+    async fn served(handler: Arc<dyn Handler>) -> Served {
         let listener = runtime::listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address();
         let options = ServerOptions {
@@ -318,10 +323,10 @@ mod tests {
             http1: Http1::Refused,
         };
         let (stop, stopped) = oneshot::channel::<()>();
-        let stopped = async { drop(stopped.await) };
+        let stopped = Box::pin(async { drop(stopped.await) });
         Served {
             address,
-            task: runtime::spawn(serve(listener, Plain, handler, options, stopped)),
+            task: runtime::spawn(serve(listener, Secure::Plain, handler, options, stopped)),
             stop,
         }
     }
@@ -348,7 +353,7 @@ mod tests {
     /// a client of the spare.
     async fn chain() -> (Arc<Member>, Served, Served, Channel) {
         let member = Arc::new(Member::default());
-        let data = served(Arc::clone(&member)).await;
+        let data = served(member.clone()).await;
         let gone = served(Arc::new(Member::default())).await;
         let closed = gone.address.clone();
         cut(gone).await;
@@ -388,41 +393,47 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answer_may_take_longer_than_calls_among_members() {
+    async fn response_may_take_longer_than_calls_among_members() {
         let (member, _data, _spare, client) = chain().await;
-        let answer = runtime::spawn(call(&client, "/late", None));
+        let response = runtime::spawn(call(&client, "/late", None));
         until(|| member.calls.load(Ordering::SeqCst) == 1).await;
         runtime::sleep(Duration::from_millis(200)).await;
         member.gate.notify_one();
-        let answer = answer.await.unwrap().unwrap();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
-        assert_eq!(body, "an answer");
+        let response = response.await.unwrap().unwrap();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
+        assert_eq!(body, "a response");
     }
 
     #[tokio::test]
     async fn lost_connection_is_an_unknown_outcome_and_the_call_is_not_repeated() {
         let (member, data, _spare, client) = chain().await;
-        let answer = runtime::spawn(call(&client, "/late", None));
+        let response = runtime::spawn(call(&client, "/late", None));
         until(|| member.calls.load(Ordering::SeqCst) == 1).await;
         cut(data).await;
-        let answer = answer.await.unwrap().unwrap();
+        let response = response.await.unwrap().unwrap();
         let text = "etcdserver: request timed out, possibly due to connection lost";
-        assert_eq!(said(answer.headers()), (Code::Unavailable, text.to_owned()));
+        assert_eq!(
+            said(response.headers()),
+            (Code::Unavailable, text.to_owned())
+        );
         assert_eq!(member.calls.load(Ordering::SeqCst), 1);
         // Now no member can be reached.
-        let answer = call(&client, "/late", None).await.unwrap();
+        let response = call(&client, "/late", None).await.unwrap();
         let text = "etcdserver: no leader";
-        assert_eq!(said(answer.headers()), (Code::Unavailable, text.to_owned()));
+        assert_eq!(
+            said(response.headers()),
+            (Code::Unavailable, text.to_owned())
+        );
         assert_eq!(member.calls.load(Ordering::SeqCst), 1);
     }
 
     #[tokio::test]
-    async fn answer_that_breaks_off_says_why() {
+    async fn response_that_breaks_off_says_why() {
         let (member, data, _spare, client) = chain().await;
-        let answer = call(&client, "/head/application/grpc", None).await.unwrap();
+        let response = call(&client, "/head/application/grpc", None).await.unwrap();
         assert_eq!(member.calls.load(Ordering::SeqCst), 1);
         cut(data).await;
-        let body = answer.into_body().collect().await.unwrap();
+        let body = response.into_body().collect().await.unwrap();
         let text = "etcdserver: request timed out, possibly due to connection lost";
         assert_eq!(
             said(body.trailers().unwrap()),
@@ -433,14 +444,14 @@ mod tests {
     #[tokio::test]
     async fn json_that_breaks_off_does_not_seem_complete() {
         let (_member, data, _spare, client) = chain().await;
-        let answer = call(&client, "/head/application/json", None).await.unwrap();
+        let response = call(&client, "/head/application/json", None).await.unwrap();
         cut(data).await;
-        assert!(answer.into_body().collect().await.is_err());
+        assert!(response.into_body().collect().await.is_err());
     }
 
     #[test]
     fn deadline_of_the_caller_is_told_as_such() {
-        let late = || Status::deadline_exceeded("no answer in time");
+        let late = || Status::deadline_exceeded("no response in time");
         let own = to_etcd_error(late(), true);
         assert_eq!(own.message(), "etcdserver: context deadline exceeded");
         let ours = to_etcd_error(late(), false);

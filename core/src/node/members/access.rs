@@ -23,11 +23,12 @@ use tonic::Status;
 use crate::ids::NodeId;
 use crate::membership::{MemberView, SharedView};
 use crate::proto::store::Role;
+use crate::runtime::BoxFuture;
 use crate::tls::PeerIdentity;
 use crate::tls::handshake::{Peer, Purpose};
 use crate::tls::peer::{Standing, judge, judge_api_client, may_lead};
 use crate::transport::{
-    Body, Connection, Handler, MessageBudget, OWN_SERVICES, Request, Services, handle_forwarded,
+    Connection, Handler, MessageBudget, OWN_SERVICES, Request, Response, Services, handle_forwarded,
 };
 
 /// The calls of a candidate or leader. They change this node's log, its member view and its role.
@@ -91,19 +92,18 @@ fn denied(why: impl std::fmt::Display) -> Status {
 }
 
 /// The services behind the peers' port.
-#[derive(Debug)]
-pub struct AccessControl<E> {
+pub struct AccessControl {
     view: SharedView,
     members: Services,
     strangers: Services,
-    etcd: Arc<E>,
+    etcd: Arc<dyn Handler>,
     /// Called for each authorized call of a member.
     accepted: fn(NodeId),
     /// The memory of each member's unfinished messages, over all its connections.
     budgets: Mutex<BTreeMap<NodeId, Arc<MessageBudget>>>,
 }
 
-impl<E> AccessControl<E> {
+impl AccessControl {
     /// Combines the services for members, those for strangers, and the etcd API for members that
     /// forward requests. `accepted` is called for each authorized call of a member.
     #[must_use]
@@ -111,7 +111,7 @@ impl<E> AccessControl<E> {
         view: SharedView,
         members: Services,
         strangers: Services,
-        etcd: Arc<E>,
+        etcd: Arc<dyn Handler>,
         accepted: fn(NodeId),
     ) -> Self {
         Self {
@@ -134,19 +134,14 @@ impl<E> AccessControl<E> {
         budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
         Arc::clone(budgets.entry(node).or_default())
     }
-}
 
-impl<E: Handler<Peer>> Handler<Peer> for AccessControl<E> {
-    async fn handle(
-        self: Arc<Self>,
-        connection: Arc<Connection<Peer>>,
-        request: Request,
-    ) -> http::Response<Body> {
+    async fn route(self: Arc<Self>, connection: Arc<Connection>, request: Request) -> Response {
         let node = match &connection.peer {
             Peer::Stranger { .. } => return self.strangers.call(connection, request, None).await,
-            Peer::Node {
-                identity, purpose, ..
-            } => {
+            Peer::Client { .. } | Peer::NodeAsClient(_) => {
+                return denied("this port is not for clients").into_http();
+            }
+            Peer::Node { identity, purpose } => {
                 let path = request.uri().path();
                 if *purpose == Purpose::Forwarding && path.starts_with(OWN_SERVICES) {
                     return denied("a forwarded request reaches only the etcd API").into_http();
@@ -166,6 +161,16 @@ impl<E: Handler<Peer>> Handler<Peer> for AccessControl<E> {
         } else {
             handle_forwarded(Arc::clone(&self.etcd), &connection, request).await
         }
+    }
+}
+
+impl Handler for AccessControl {
+    fn handle(
+        self: Arc<Self>,
+        connection: Arc<Connection>,
+        request: Request,
+    ) -> BoxFuture<'static, Response> {
+        Box::pin(self.route(connection, request))
     }
 }
 

@@ -18,8 +18,8 @@ async fn many_calls_share_a_connection() {
         })
         .collect();
     for call in calls {
-        let (answer, value) = call.await.unwrap();
-        assert_eq!(answer.unwrap(), value);
+        let (response, value) = call.await.unwrap();
+        assert_eq!(response.unwrap(), value);
     }
 }
 
@@ -55,9 +55,7 @@ struct SilentFirst {
 }
 
 impl Dial for SilentFirst {
-    type Stream = tokio::io::DuplexStream;
-
-    async fn dial(&self) -> io::Result<tokio::io::DuplexStream> {
+    async fn dial(&self) -> io::Result<Box<dyn runtime::Stream>> {
         let (ours, mut theirs) = tokio::io::duplex(64 * 1024);
         if self.dials.fetch_add(1, Ordering::SeqCst) == 0 {
             drop(runtime::spawn(async move {
@@ -65,13 +63,13 @@ impl Dial for SilentFirst {
                 let _held = theirs;
                 std::future::pending::<()>().await;
             }));
-            return Ok(ours);
+            return Ok(Box::new(ours));
         }
         let mut server = runtime::connect(&self.address).await?;
         drop(runtime::spawn(async move {
             tokio::io::copy_bidirectional(&mut theirs, &mut server).await
         }));
-        Ok(ours)
+        Ok(Box::new(ours))
     }
 }
 
@@ -101,9 +99,7 @@ async fn silent_peer_costs_a_deadline_and_then_a_new_connection() {
 struct Nowhere;
 
 impl Dial for Nowhere {
-    type Stream = tokio::io::DuplexStream;
-
-    async fn dial(&self) -> io::Result<tokio::io::DuplexStream> {
+    async fn dial(&self) -> io::Result<Box<dyn runtime::Stream>> {
         std::future::pending().await
     }
 }
@@ -139,7 +135,7 @@ async fn generated_clients_and_servers_work_over_it() {
             &self,
             request: tonic::Request<MemberListRequest>,
         ) -> Result<tonic::Response<MemberListResponse>, Status> {
-            let connection = request.extensions().get::<Arc<Connection<()>>>();
+            let connection = request.extensions().get::<Arc<Connection>>();
             let name = connection.expect("the connection is known").remote.clone();
             let member = Member {
                 name,
@@ -181,10 +177,10 @@ async fn generated_clients_and_servers_work_over_it() {
     let services = Arc::new(Services::new().and(ClusterServer::new(Members)));
     let serving = runtime::spawn(serve(
         listener,
-        Plain,
+        Secure::Plain,
         services,
         options(),
-        std::future::pending(),
+        Box::pin(std::future::pending()),
     ));
     let channel = Channel::new(PlainDial::new(address), channel_options());
     let mut client = ClusterClient::new(channel.clone());

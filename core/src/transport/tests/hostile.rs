@@ -1,6 +1,6 @@
 //! Hostile requests and connections.
 
-use crate::runtime::{self, Stream, Task};
+use crate::runtime::{self, Task};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
@@ -8,7 +8,7 @@ use tonic::Code;
 use super::*;
 
 #[tokio::test]
-async fn malformed_messages_are_answered_and_the_connection_lives_on() {
+async fn malformed_messages_are_served_and_the_connection_lives_on() {
     let server = TestServer::start(options()).await;
     let channel = channel(&server);
     let good = framed(&put(b"value"));
@@ -61,8 +61,8 @@ async fn messages_of_every_size_up_to_the_limit_come_through() {
 }
 
 #[tokio::test]
-async fn large_messages_wait_for_one_another_and_all_are_answered() {
-    let server = TestServer::start(options()).await;
+async fn large_messages_wait_for_one_another_and_all_are_served() {
+    let server = TestServer::start_bounded(UNHURRIED).await;
     let channel = channel(&server);
     let value = vec![7; 99_000];
     // Two fit into the budget at a time, in addition to what the connection's window holds.
@@ -78,7 +78,7 @@ async fn large_messages_wait_for_one_another_and_all_are_answered() {
 /// A call whose message arrives in the parts that the test sends.
 struct Slow {
     body: tokio::sync::mpsc::Sender<Result<http_body::Frame<Bytes>, Status>>,
-    answer: Task<Result<Bytes, Status>>,
+    response: Task<Result<Bytes, Status>>,
 }
 
 impl Slow {
@@ -91,8 +91,8 @@ impl Slow {
             )))
             .unwrap();
         let channel = channel.clone();
-        let answer = in_background(async move { send(&channel, request).await });
-        Self { body, answer }
+        let response = in_background(async move { send(&channel, request).await });
+        Self { body, response }
     }
 
     async fn send(&self, bytes: &[u8]) {
@@ -102,7 +102,7 @@ impl Slow {
 
     async fn end(self) -> Result<Bytes, Status> {
         drop(self.body);
-        in_time(self.answer).await.unwrap()
+        in_time(self.response).await.unwrap()
     }
 }
 
@@ -122,7 +122,7 @@ async fn message_that_never_arrives_is_given_up() {
     let server = TestServer::start(options()).await;
     let slow = Slow::start(&channel(&server));
     slow.send(&[0, 0]).await;
-    let status = in_time(slow.answer).await.unwrap().unwrap_err();
+    let status = in_time(slow.response).await.unwrap().unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
 }
 
@@ -136,10 +136,10 @@ async fn message_in_a_stream_is_given_up_however_often_the_stream_wakes() {
         .body(tonic::body::Body::new(frames))
         .unwrap();
     let calling = tower_service::Service::call(&mut channel(&server), request);
-    let answer = calling.await.unwrap();
+    let response = calling.await.unwrap();
     let part = http_body::Frame::data(Bytes::from_static(&[0, 0]));
     body.send(Ok::<_, Status>(part)).await.unwrap();
-    let ended = in_time(answer.into_body().collect()).await.unwrap();
+    let ended = in_time(response.into_body().collect()).await.unwrap();
     let status = Status::from_header_map(ended.trailers().unwrap()).unwrap();
     assert_eq!(status.code(), Code::DeadlineExceeded);
 }
@@ -157,8 +157,8 @@ async fn length_that_is_only_claimed_blocks_no_other_client() {
     server.calls_begun(slow.len()).await;
     a_moment().await;
     let channel = channel(&server);
-    let answer = in_time(echo(&channel, &large.value)).await;
-    assert_eq!(answer.unwrap(), large.value);
+    let response = in_time(echo(&channel, &large.value)).await;
+    assert_eq!(response.unwrap(), large.value);
 }
 
 #[tokio::test]
@@ -175,13 +175,13 @@ async fn messages_that_together_fill_the_budget_go_on_one_after_another() {
         slow.push(call);
     }
     a_moment().await;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for call in slow {
         call.send(rest).await;
-        answers.push(call.answer);
+        responses.push(call.response);
     }
-    for answer in answers {
-        assert_eq!(in_time(answer).await.unwrap().unwrap(), large.value);
+    for response in responses {
+        assert_eq!(in_time(response).await.unwrap().unwrap(), large.value);
     }
 }
 
@@ -204,17 +204,17 @@ async fn message_without_room_is_refused_and_what_others_hold_comes_back() {
     // Three hold most of the budget and the last may exceed it for a while. Then every message that
     // needs more is rejected.
     let last = slow.pop().unwrap();
-    let status = in_time(last.answer).await.unwrap().unwrap_err();
+    let status = in_time(last.response).await.unwrap().unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "etcdserver: too many requests");
     drop(slow);
     let other = channel(&server);
-    let answer = in_time(echo(&other, &large.value)).await;
-    assert_eq!(answer.unwrap(), large.value);
+    let response = in_time(echo(&other, &large.value)).await;
+    assert_eq!(response.unwrap(), large.value);
 }
 
 #[tokio::test]
-async fn message_without_room_is_refused_while_others_are_answered() {
+async fn message_without_room_is_refused_while_others_are_served() {
     let hasty = Bounds {
         timeout: Duration::from_millis(200),
         ..UNHURRIED
@@ -236,8 +236,8 @@ async fn message_without_room_is_refused_while_others_are_answered() {
     for call in held {
         assert_eq!(in_time(call).await.unwrap().unwrap(), large.value);
     }
-    let answer = in_time(echo(&channel, &large.value)).await;
-    assert_eq!(answer.unwrap(), large.value);
+    let response = in_time(echo(&channel, &large.value)).await;
+    assert_eq!(response.unwrap(), large.value);
 }
 
 #[tokio::test]
@@ -259,12 +259,12 @@ async fn one_connection_leaves_room_for_the_others() {
     }
     // One fits into the connection's budget, and the others are rejected.
     for call in slow.drain(1..) {
-        let status = in_time(call.answer).await.unwrap().unwrap_err();
+        let status = in_time(call.response).await.unwrap().unwrap_err();
         assert_eq!(status.message(), "etcdserver: too many requests");
     }
     let other = channel(&server);
-    let answer = in_time(echo(&other, &large.value)).await;
-    assert_eq!(answer.unwrap(), large.value);
+    let response = in_time(echo(&other, &large.value)).await;
+    assert_eq!(response.unwrap(), large.value);
     for call in slow {
         call.send(&framed(&large)[48_000..]).await;
         assert_eq!(call.end().await.unwrap(), large.value);
@@ -293,32 +293,36 @@ async fn ask_and_not_read(
 }
 
 #[tokio::test]
-async fn answers_that_are_not_read_have_a_budget() {
-    let server = TestServer::start_bounded(UNHURRIED).await;
+async fn responses_that_are_not_read_have_a_budget() {
+    let small = Bounds {
+        responses: 200_000,
+        ..UNHURRIED
+    };
+    let server = TestServer::start_bounded(small).await;
     let unread = [
         ask_and_not_read(&server, &[7; 99_000]).await,
         ask_and_not_read(&server, &[7; 99_000]).await,
     ];
-    // Eight such answers may wait.
+    // Two such responses may wait.
     let large = || {
         let channel = channel(&server);
         in_background(async move { echo(&channel, &[7; 99_000]).await })
     };
-    let mut calls: FuturesUnordered<_> = std::iter::repeat_with(large).take(9).collect();
+    let mut calls: FuturesUnordered<_> = std::iter::repeat_with(large).take(3).collect();
     let status = in_time(calls.next()).await.unwrap().unwrap().unwrap_err();
     // The call was performed, so it must not look refused.
     assert_eq!(status.code(), Code::Unavailable);
     assert_eq!(status.message(), "etcdserver: request timed out");
-    let modest = in_time(echo(&channel(&server), &[7; 6_000])).await;
-    assert_eq!(modest.unwrap(), vec![7; 6_000]);
+    let uncounted = in_time(echo(&channel(&server), &[7; 4_000])).await;
+    assert_eq!(uncounted.unwrap(), vec![7; 4_000]);
     drop(unread);
-    while let Some(answer) = in_time(calls.next()).await {
-        assert_eq!(answer.unwrap().unwrap(), vec![7; 99_000]);
+    while let Some(response) = in_time(calls.next()).await {
+        assert_eq!(response.unwrap().unwrap(), vec![7; 99_000]);
     }
 }
 
 #[tokio::test]
-async fn answer_takes_its_turn_until_it_is_read() {
+async fn response_takes_its_turn_until_it_is_read() {
     let server = TestServer::start(ServerOptions {
         max_requests: 2,
         ..options()
@@ -345,7 +349,8 @@ async fn answer_takes_its_turn_until_it_is_read() {
 #[tokio::test]
 async fn connection_that_does_not_read_is_cut_when_others_need_the_room() {
     let strict = Bounds {
-        stalled: Duration::from_millis(100),
+        responses: 200_000,
+        write_deadline: Duration::from_millis(400),
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(strict).await;
@@ -359,24 +364,9 @@ async fn connection_that_does_not_read_is_cut_when_others_need_the_room() {
 }
 
 #[tokio::test]
-async fn bytes_count_as_read_when_they_leave_and_not_when_hyper_takes_them() {
-    let connection = Arc::<Holding>::default();
-    let mut body = tracked::Tracked {
-        body: Body::page(vec![7; 99_000]),
-        in_use: Arc::<idle::IdleTracker>::default().begin(),
-        slot: None,
-        connection: Arc::clone(&connection),
-    };
-    let frame = body.frame().await.unwrap().unwrap();
-    let mut unsent = frame.into_data().ok().unwrap();
-    bytes::Buf::advance(&mut unsent, 1_000);
-    assert_eq!(connection.read_bytes.get(), 1_000);
-}
-
-#[tokio::test]
-async fn answer_larger_than_the_budget_passes_alone() {
+async fn response_larger_than_the_budget_passes_alone() {
     let small = Bounds {
-        answers: 50_000,
+        responses: 50_000,
         ..UNHURRIED
     };
     let server = TestServer::start_bounded(small).await;
@@ -463,22 +453,6 @@ async fn in_time<T>(waited_for: impl Future<Output = T>) -> T {
     waited.expect("it has to happen in time")
 }
 
-/// No protection, and every peer is a stranger.
-struct ForStrangers;
-
-impl Secure<Box<dyn Stream>> for ForStrangers {
-    type Stream = Box<dyn Stream>;
-    type Peer = ();
-
-    async fn accept(&self, stream: Self::Stream) -> std::io::Result<(Self::Stream, ())> {
-        Ok((stream, ()))
-    }
-
-    fn is_stranger(&self, (): &()) -> bool {
-        true
-    }
-}
-
 #[tokio::test]
 async fn strangers_are_few_and_do_not_stay() {
     let tight = ServerOptions {
@@ -489,7 +463,7 @@ async fn strangers_are_few_and_do_not_stay() {
         },
         ..options()
     };
-    let server = TestServer::start_with("127.0.0.1:0", ForStrangers, tight).await;
+    let server = TestServer::start_with("127.0.0.1:0", Secure::Strangers, tight).await;
     let mut first = runtime::connect(&server.address).await.unwrap();
     first
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")

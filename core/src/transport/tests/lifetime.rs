@@ -148,10 +148,10 @@ async fn http1_gets_pages_where_it_is_served() {
     for byte in b"GET /page HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n" {
         stream.write_all(&[*byte]).await.unwrap();
     }
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\na page"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\na page"), "{response}");
 
     let refusing = ServerOptions {
         http1: Http1::Refused,
@@ -163,9 +163,9 @@ async fn http1_gets_pages_where_it_is_served() {
         .write_all(b"GET /page HTTP/1.1\r\n\r\n")
         .await
         .unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    assert_eq!(answer, b"");
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    assert_eq!(response, b"");
 }
 
 /// A client that speaks HTTP/2 in frames and keeps no streams.

@@ -29,15 +29,14 @@ const GATED: &str = "/test.Test/Gated";
 const HELD: &str = "/test.Test/Held";
 const WOKEN: &str = "/test.Test/Woken";
 
-const BOUNDS: Bounds = Bounds {
+pub(super) const BOUNDS: Bounds = Bounds {
     message: 100_000,
     requests: 200_000,
     connection: 200_000,
     receive: Duration::from_millis(200),
-    answers: 200_000,
     timeout: Duration::from_secs(20),
-    stalled: Duration::from_secs(600),
-    unread: Duration::from_secs(600),
+    responses: 10_000_000,
+    write_deadline: Duration::from_secs(600),
 };
 
 /// Echoes the value of a put. A gated call first waits for the gate. A held call waits when its
@@ -89,44 +88,51 @@ impl Drop for CountDrop {
     }
 }
 
-impl<P: Send + Sync + 'static> Handler<P> for Echo {
-    async fn handle(
+impl Handler for Echo {
+    fn handle(
         self: Arc<Self>,
-        connection: Arc<Connection<P>>,
+        connection: Arc<Connection>,
         request: Request,
-    ) -> http::Response<Body> {
-        let (limits, holding) = (&self.limits, &connection.holding);
-        let echo = |put: PutRequest| PutResponse {
-            prev_kv: Some(KeyValue {
-                value: put.value,
-                ..KeyValue::default()
-            }),
-            ..PutResponse::default()
-        };
-        match request.uri().path() {
-            ECHO => {
-                self.echoing.fetch_add(1, Ordering::SeqCst);
-                grpc::unary(request, limits, holding, async |put| Ok(echo(put))).await
-            }
-            GATED => {
-                let _count = CountDrop(Arc::clone(&self.ended));
-                self.begun.fetch_add(1, Ordering::SeqCst);
-                self.gate.notified().await;
-                grpc::unary(request, limits, holding, async |put| Ok(echo(put))).await
-            }
-            HELD => {
-                let put = async |put| {
+    ) -> runtime::BoxFuture<'static, Response> {
+        Box::pin(async move {
+            let path = request.uri().path().to_owned();
+            let call = grpc::Call::new(request.into_body(), &self.limits, &connection);
+            let echo = |put: PutRequest| PutResponse {
+                prev_kv: Some(KeyValue {
+                    value: put.value,
+                    ..KeyValue::default()
+                }),
+                ..PutResponse::default()
+            };
+            let served = match path.as_str() {
+                ECHO => {
+                    self.echoing.fetch_add(1, Ordering::SeqCst);
+                    call.unary(async |put| Ok(echo(put))).await
+                }
+                GATED => {
+                    let _count = CountDrop(Arc::clone(&self.ended));
                     self.begun.fetch_add(1, Ordering::SeqCst);
                     self.gate.notified().await;
-                    Ok(echo(put))
-                };
-                grpc::unary(request, limits, holding, put).await
-            }
-            WOKEN => bidirectional(request, limits, holding, woken),
-            PANICS => panic!("a bug in a handler"),
-            "/page" => http::Response::new(Body::page("a page")),
-            path => unknown(path),
-        }
+                    call.unary(async |put| Ok(echo(put))).await
+                }
+                HELD => {
+                    let put = async |put| {
+                        self.begun.fetch_add(1, Ordering::SeqCst);
+                        self.gate.notified().await;
+                        Ok(echo(put))
+                    };
+                    call.unary(put).await
+                }
+                WOKEN => {
+                    call.streaming(async |puts| Ok(grpc::Reply::stream(woken(puts))))
+                        .await
+                }
+                PANICS => panic!("a bug in a handler"),
+                "/page" => Ok(Response::new(Body::page("a page"))),
+                path => Err(grpc::unknown_method(path)),
+            };
+            served.unwrap_or_else(Status::into_http)
+        })
     }
 }
 
@@ -164,24 +170,20 @@ impl TestServer {
     }
 
     async fn start_at(address: &str, options: ServerOptions) -> Self {
-        Self::start_with(address, Plain, options).await
+        Self::start_with(address, Secure::Plain, options).await
     }
 
     async fn start_bounded(bounds: Bounds) -> Self {
-        Self::start_all("127.0.0.1:0", Plain, options(), bounds).await
+        Self::start_all("127.0.0.1:0", Secure::Plain, options(), bounds).await
     }
 
-    async fn start_with(
-        address: &str,
-        secure: impl Secure<Box<dyn runtime::Stream>, Peer = ()>,
-        options: ServerOptions,
-    ) -> Self {
+    async fn start_with(address: &str, secure: Secure, options: ServerOptions) -> Self {
         Self::start_all(address, secure, options, BOUNDS).await
     }
 
     async fn start_all(
         address: &str,
-        secure: impl Secure<Box<dyn runtime::Stream>, Peer = ()>,
+        secure: Secure,
         options: ServerOptions,
         bounds: Bounds,
     ) -> Self {
@@ -189,9 +191,8 @@ impl TestServer {
         let address = listener.local_address();
         let echo = Echo::new(bounds);
         let (stop, stopped) = oneshot::channel::<()>();
-        let serving = serve(listener, secure, Arc::clone(&echo), options, async move {
-            stopped.await.unwrap_or(());
-        });
+        let stopped = Box::pin(async move { stopped.await.unwrap_or(()) });
+        let serving = serve(listener, secure, echo.clone(), options, stopped);
         Self {
             address,
             echo,
@@ -288,8 +289,8 @@ async fn send(
         Status::from_header_map(&trailers).unwrap().code(),
         tonic::Code::Ok
     );
-    let answer: PutResponse = prost::Message::decode(body.to_bytes().slice(5..)).unwrap();
-    Ok(answer.prev_kv.unwrap_or_default().value)
+    let echoed: PutResponse = prost::Message::decode(body.to_bytes().slice(5..)).unwrap();
+    Ok(echoed.prev_kv.unwrap_or_default().value)
 }
 
 async fn echo(channel: &Channel, value: &[u8]) -> Result<Bytes, Status> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::proto::admin::admin_client::AdminClient;
+use quorate::runtime::Stream;
 use quorate::transport::{Channel, ChannelOptions, Dial};
 use tokio::net::UnixStream;
 use tonic::{Code, Status};
@@ -98,9 +99,7 @@ impl From<Status> for Failure {
 struct SocketDial(SocketPath);
 
 impl Dial for SocketDial {
-    type Stream = UnixStream;
-
-    async fn dial(&self) -> io::Result<UnixStream> {
-        UnixStream::connect(self.0.short()).await
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(UnixStream::connect(self.0.short()).await?))
     }
 }

@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate::node::NodeHandle;
 use quorate::node::admin_service::AdminService;
 use quorate::proto::admin::admin_server::AdminServer;
+use quorate::tls::handshake::Peer;
 use quorate::transport::{Connection, Handler, RequestBody, Services};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
@@ -90,9 +91,9 @@ fn is_ours(stream: &UnixStream) -> bool {
 }
 
 async fn converse(stream: UnixStream, services: Arc<Services>) {
-    let connection = Arc::new(Connection::new("admin".to_owned(), ()));
+    let connection = Arc::new(Connection::new("admin".to_owned(), Peer::ANONYMOUS));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let request = request.map(RequestBody::from);
+        let request = request.map(RequestBody::new);
         let response = Arc::clone(&services).handle(Arc::clone(&connection), request);
         async move { Ok::<_, Infallible>(response.await) }
     });
