@@ -34,11 +34,12 @@ pub fn limits(seed: Seed) -> Limits {
 }
 
 /// Prepares the cluster and starts the clients on the machine `host`. The nodes must have been
-/// started with the seed's [`limits`].
+/// started with the seed's [`limits`]. `faults` are the kinds that may strike.
 pub(crate) fn start<E: Engine>(
     cluster: &mut Cluster<'_, E>,
     host: HostId,
     settings: Settings,
+    faults: &[Kind],
     span: Span,
     seed: Seed,
 ) -> Answer<Result<History, String>> {
@@ -47,7 +48,7 @@ pub(crate) fn start<E: Engine>(
         name: node.to_string(),
         address: client_address(node),
     };
-    let jumps = options.faults.iter().any(|(kind, _)| *kind == Kind::Jump);
+    let jumps = faults.contains(&Kind::Jump);
     let target = Target {
         endpoints: (1..=options.nodes + options.reserve)
             .map(HostId::new)
@@ -55,7 +56,7 @@ pub(crate) fn start<E: Engine>(
             .collect(),
         limits: limits(seed),
         is_etcd: false,
-        is_faultless: options.faults.is_empty() && !options.buggify,
+        is_faultless: faults.is_empty() && !options.buggify,
         // Several faults of one clock may overlap.
         drift_per_million: (!jumps).then(|| 3 * u64::from(options.drift().unsigned_abs())),
         election_timeout: Timing::new(options.heartbeat).election().1,

@@ -5,17 +5,15 @@
 //! without an answer is *unknown* for ever, unless not one byte of it was sent. An error of the
 //! node does not prove that the command is not in its log.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::request_op::Request;
 use quorate::proto::etcdserverpb::response_op::Response;
 use quorate::proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, MemberListRequest, PutRequest, RangeRequest,
-    RangeResponse, RequestOp, ResponseHeader, TxnRequest,
+    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
+    RequestOp, ResponseHeader, TxnRequest,
 };
 use quorate::proto::mvccpb::KeyValue;
 use quorate::runtime;
@@ -244,15 +242,6 @@ fn key_value(kv: &KeyValue) -> Value {
 
 fn channel(node: HostId) -> Channel {
     client_channel(node, TIMEOUT)
-}
-
-/// The ids of all voters as a node reports them, or nothing without an answer.
-pub async fn voters(node: HostId) -> Option<BTreeSet<u64>> {
-    let mut cluster = ClusterClient::new(channel(node));
-    let request = MemberListRequest { linearizable: true };
-    let answer = cluster.member_list(request).await.ok()?.into_inner();
-    let voting = answer.members.iter().filter(|member| !member.is_learner);
-    Some(voting.map(|member| member.id).collect())
 }
 
 /// Writes a key that no client writes. Returns its revision, or nothing when the write was not

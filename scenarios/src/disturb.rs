@@ -1,146 +1,174 @@
-//! Disturbances of a cluster while clients use it.
+//! Injects the drawn and the listed faults of a scenario, in the order of their times.
 //!
-//! In most scenarios the faults strike that the seed has drawn ([`drawn_faults`]). A scenario that
-//! needs something else has a function of its own. It sees the cluster as a [`ClusterUnderTest`],
-//! and so is written once for both engines.
+//! This code sees a cluster as a [`ClusterUnderTest`], and so knows no engine.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_sim::cluster::Cluster;
 use quorate_sim::engine::Engine;
-use quorate_sim::faults::{Atlas, Fault, Schedule, domain_of};
+use quorate_sim::faults::{Fault, Schedule, Targets};
 use quorate_sim::host::HostId;
-use quorate_sim::liveness::NotYet;
-use quorate_sim::world::World;
+use quorate_sim::seed::Seed;
+use quorate_sim::world::{Outcome, SimulatedTime, World};
 
-/// Disturbs a cluster for the given time.
-///
-/// Returns the machines that lost acknowledged data and are not replaced. If too few others are
-/// left, the cluster need not serve any more.
-pub type Disturb = fn(&mut dyn ClusterUnderTest, Duration) -> Vec<HostId>;
+use crate::scenario::{Expect, Listed, Scenario, Target};
 
-/// A cluster with clients, over either engine.
+/// A cluster to which faults can be done.
 pub trait ClusterUnderTest {
-    /// The machines that formed the cluster.
-    fn nodes(&self) -> &[HostId];
+    /// How long the world has run.
+    fn now(&mut self) -> Duration;
 
-    /// How many of these machines may fail.
-    fn spare_failures(&self) -> usize;
+    /// Lets the cluster run until this moment.
+    fn wait_until(&mut self, moment: Duration);
+
+    /// The machines of the present members.
+    fn nodes(&self) -> Vec<HostId>;
 
     /// The machine of the leader, if there is one.
     fn leader(&self) -> Option<HostId>;
 
-    /// The machines of each failure domain.
-    fn domains(&self) -> Vec<Vec<HostId>>;
+    /// Injects a fault that ends after `lasts`, unless it destroys more than the cluster survives.
+    fn inject(&mut self, fault: &Fault, lasts: Duration) -> Outcome;
 
-    /// How many voters every node knows at least. A node that is down knows none, and in a joint
-    /// configuration the number is not settled yet.
-    fn voters(&self) -> usize;
-
-    /// The next fault that the seed has drawn. It is not injected.
-    fn draw(&mut self) -> Option<Fault>;
-
-    /// The machines and links, to which faults can be done.
+    /// The machines and links, to which any damage can be done.
     fn world(&mut self) -> &mut dyn World;
 
-    /// Lets time pass.
-    fn advance(&mut self, time: Duration);
-
-    /// Injects the faults that the seed has drawn, for `time`.
-    fn run_faults(&mut self, time: Duration);
-
-    /// Ends every fault and starts what is down.
-    fn heal(&mut self);
-
-    /// Waits until the machines that were told to join or to leave have done so. The cluster counts
-    /// as stuck if that takes longer than the scenario allows after a heal.
-    fn finish_changes(&mut self);
+    /// Whether one of these counts is above zero.
+    fn has_struck(&mut self, marks: &[&str]) -> bool;
 }
 
-/// Lets the faults strike that the seed has drawn, and then ends them.
-pub fn drawn_faults(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<HostId> {
-    cluster.run_faults(time);
-    cluster.heal();
-    Vec::new()
-}
-
-/// Like [`drawn_faults`], and waits for the changes of members among them.
+/// Lets the faults of a scenario strike for their time, and does not heal the cluster.
 ///
-/// A heal does not end such a change. A leader that was told to leave transfers leadership only
-/// when a standby may take its vote, which can be much later.
-pub fn finished_faults(cluster: &mut dyn ClusterUnderTest, time: Duration) -> Vec<HostId> {
-    let lost = drawn_faults(cluster, time);
-    cluster.finish_changes();
-    lost
+/// Returns the faults with all details, also those that found no target. A scenario that lists them
+/// and draws none has the same run.
+pub fn disturb(cluster: &mut dyn ClusterUnderTest, scenario: &Scenario, seed: Seed) -> Vec<Listed> {
+    let options = scenario.options(seed);
+    let machines = Vec::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
+    let mut listed = Vec::from_iter(scenario.listed.iter().flat_map(Listed::repetitions));
+    listed.sort_by_key(|fault| fault.at);
+    let mut listed = listed.into_iter().peekable();
+    let mut disturbance = Disturbance {
+        begun: cluster.now(),
+        cluster,
+        plan: Schedule::new(&options, &machines, seed),
+        expect: scenario.expect,
+        injected: Vec::new(),
+    };
+    let (marks, length) = (scenario.marks(seed), scenario.time.faults);
+    let mut now = Duration::ZERO;
+    loop {
+        let has_struck = disturbance.cluster.has_struck(&marks);
+        let drawn = disturbance.plan.next_due(now, length, has_struck);
+        now = drawn.as_ref().map_or(Duration::MAX, |(due, _)| *due);
+        while let Some(fault) = listed.next_if(|fault| fault.at <= now) {
+            disturbance.strike(&fault);
+        }
+        let Some((_, drawn)) = drawn else { break };
+        let fault = Listed::once(now, drawn.kind, &drawn.on, drawn.lasts, drawn.variant);
+        disturbance.strike(&fault);
+    }
+    disturbance.cluster.wait_until(disturbance.begun + length);
+    disturbance.injected
 }
 
-/// The cluster of a run, with its plan of faults.
-pub(crate) struct Disturbed<'run, 'world, E: Engine> {
-    pub(crate) cluster: &'run mut Cluster<'world, E>,
-    pub(crate) plan: Schedule,
-    pub(crate) nodes: &'run [HostId],
-    pub(crate) atlas: &'run Atlas,
-    pub(crate) marks: &'static [&'static str],
-    /// How long changes of members may take after the heal.
-    pub(crate) changes_within: Duration,
-    /// The change of members that took longer.
-    pub(crate) unfinished: Option<NotYet>,
+struct Disturbance<'a> {
+    cluster: &'a mut dyn ClusterUnderTest,
+    begun: Duration,
+    plan: Schedule,
+    expect: Expect,
+    injected: Vec<Listed>,
 }
 
-impl<E: Engine> ClusterUnderTest for Disturbed<'_, '_, E> {
-    fn nodes(&self) -> &[HostId] {
-        self.nodes
+impl Disturbance<'_> {
+    /// Waits for the time of a fault, settles its open details, and injects it.
+    fn strike(&mut self, listed: &Listed) {
+        let Listed {
+            at, kind, lasts, ..
+        } = *listed;
+        self.cluster.wait_until(self.begun + at);
+        let on = match listed.on.is_empty() {
+            true => self.plan.targets(kind).unwrap_or_default(),
+            false => resolve(&listed.on, &self.cluster.nodes(), self.cluster.leader()),
+        };
+        let variant = listed.variant.unwrap_or_else(|| self.plan.variant());
+        let each: Vec<&[HostId]> = match Targets::of(kind) {
+            Targets::None => vec![&[]],
+            Targets::One => on.chunks(1).collect(),
+            _ if on.is_empty() => Vec::new(),
+            _ => vec![&on],
+        };
+        for on in each {
+            let fault = self.plan.fault(kind, on, variant);
+            let _ = match (self.expect, &fault) {
+                (Expect::Refusal, Fault::Damage(_)) => fault.inject(self.cluster.world(), lasts),
+                _ => self.cluster.inject(&fault, lasts),
+            };
+            self.injected
+                .push(Listed::once(at, kind, on, lasts, variant));
+        }
+    }
+}
+
+/// The machines that targets stand for.
+fn resolve(targets: &[Target], nodes: &[HostId], leader: Option<HostId>) -> Vec<HostId> {
+    let leader = leader.or(nodes.first().copied());
+    let mut hosts = Vec::new();
+    for target in targets {
+        match target {
+            Target::Machine(host) => hosts.push(*host),
+            Target::Leader => hosts.extend(leader),
+            Target::All => hosts.extend(nodes),
+            Target::Follower => {
+                let is_free = |host: &HostId| Some(*host) != leader && !hosts.contains(host);
+                let follower = nodes.iter().copied().find(is_free);
+                hosts.extend(follower);
+            }
+        }
+    }
+    hosts
+}
+
+impl<E: Engine> ClusterUnderTest for Cluster<'_, E> {
+    fn now(&mut self) -> Duration {
+        Cluster::world(self).now()
     }
 
-    fn spare_failures(&self) -> usize {
-        self.atlas.spare_failures()
+    fn wait_until(&mut self, moment: Duration) {
+        Cluster::wait_until(self, moment);
+    }
+
+    fn nodes(&self) -> Vec<HostId> {
+        self.status().iter().map(|node| node.host).collect()
     }
 
     fn leader(&self) -> Option<HostId> {
-        self.cluster.leader().map(HostId::new)
+        Cluster::leader(self).map(HostId::new)
     }
 
-    fn domains(&self) -> Vec<Vec<HostId>> {
-        let domains = self.cluster.options().domains;
-        let mut by_number: BTreeMap<u16, Vec<HostId>> = BTreeMap::new();
-        for host in self.nodes {
-            let number = domain_of(*host, domains);
-            by_number.entry(number).or_default().push(*host);
-        }
-        by_number.into_values().collect()
-    }
-
-    fn voters(&self) -> usize {
-        let nodes = self.cluster.status();
-        let settled = nodes.iter().map(|node| match node.joint {
-            true => 0,
-            false => node.voters,
-        });
-        settled.min().unwrap_or(0)
-    }
-
-    fn draw(&mut self) -> Option<Fault> {
-        self.plan.next().map(|planned| planned.fault)
+    fn inject(&mut self, fault: &Fault, lasts: Duration) -> Outcome {
+        Cluster::inject(self, fault, lasts)
     }
 
     fn world(&mut self) -> &mut dyn World {
-        self.cluster.world()
+        Cluster::world(self)
     }
 
-    fn advance(&mut self, time: Duration) {
-        self.cluster.advance(time);
+    fn has_struck(&mut self, marks: &[&str]) -> bool {
+        let fired = Cluster::world(self).fired();
+        marks.iter().any(|mark| fired.contains_key(mark))
     }
+}
 
-    fn run_faults(&mut self, time: Duration) {
-        self.cluster.run_faults(&mut self.plan, time, self.marks);
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn heal(&mut self) {
-        self.cluster.heal();
-    }
-
-    fn finish_changes(&mut self) {
-        self.unfinished = self.cluster.finish_changes(self.changes_within).err();
+    #[test]
+    fn followers_are_distinct_and_never_the_leader() {
+        let [one, two, three] = [1, 2, 3].map(HostId::new);
+        let targets = [Target::Follower, Target::Leader, Target::Follower];
+        let nodes = [one, two, three];
+        assert_eq!(resolve(&targets, &nodes, Some(two)), [one, two, three]);
+        assert_eq!(resolve(&targets, &nodes, None), [two, one, three]);
     }
 }

@@ -28,7 +28,12 @@ pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
     if run.history.is_empty() {
         // The clients did not come back with what they had recorded.
         document.operations = None;
-    } else if let Some(order) = scenario.usage.requests.and_then(|_| order(&history)) {
+    } else if let Some(order) = scenario
+        .workload
+        .usage()
+        .requests
+        .and_then(|_| order(&history))
+    {
         document = document.ordered(&history, &run.judged, &order);
     }
     let logged = run.log.iter().map(|line| LogLine {

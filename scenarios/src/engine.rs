@@ -3,8 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use quorate_sim::faults::Kind;
+use serde::{Deserialize, Serialize};
+
 /// The engine under a simulated world. Command lines and reports call it the world.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum EngineName {
     /// Ready tasks are polled in random order.
     Madsim,
@@ -15,6 +19,12 @@ pub enum EngineName {
 impl EngineName {
     /// Both engines.
     pub const ALL: [Self; 2] = [Self::Madsim, Self::Turmoil];
+
+    /// The kinds of faults that this world has.
+    #[must_use]
+    pub fn kinds(self) -> Vec<Kind> {
+        Kind::all().collect()
+    }
 
     /// The name on command lines and in reports.
     #[must_use]

@@ -1,25 +1,22 @@
 //! The verdict over a run.
 //!
-//! The worst part of the verdict decides. `invariants` and `liveness` are about the cluster, and
-//! the scenario's [`Expect`] says what liveness means. `history` is about what clients saw.
-//! `coverage` checks that the run has shown something. If there were watchers, `watches` is about
-//! them.
+//! The worst part of the verdict decides. `invariants` and `liveness` are about the cluster.
+//! `history` is about what clients saw. `coverage` checks that the run has shown something. If
+//! there were watchers, `watches` is about them.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::{History, Outcome};
 use quorate_reports::{Counts, RunDocument, RunReport, text};
+use quorate_sim::progress::Stall;
 use quorate_sim::seed::Seed;
 
 use crate::calm::is_answered_since;
 use crate::scenario::Scenario;
+use crate::serving::liveness;
 use crate::watching::{self, Watched};
-
-/// Judges what has become of a cluster in the end.
-pub type Expect = fn(&Evidence) -> Report;
 
 /// The facts by which a run is judged.
 #[derive(Debug, Clone)]
@@ -32,19 +29,40 @@ pub struct Evidence {
     pub panics: Vec<String>,
     /// Why the cluster did not converge, if it did not.
     pub stuck: Option<String>,
-    /// Whether the cluster need not converge, because it has lost more than it promises to survive.
-    pub may_be_stuck: bool,
+    /// The first time that nodes did not serve, although a quorum was able to.
+    pub stall: Option<Stall>,
+    /// Whether no quorum was able in the end.
+    pub lost_quorum: bool,
     /// When the disturbance was over, in the time of the history.
     pub calm_since: Duration,
-    /// When most nodes were [absent](quorate_sim::world::Absence), in order and in the time of the
-    /// history.
-    pub without_quorum: Vec<Range<Duration>>,
     /// The state of each node on a line, if the cluster did not converge.
     pub standing: String,
     /// The result of the watchers, if there were any and the cluster converged.
     pub watched: Option<Watched>,
     /// How often each fault struck.
     pub fired: BTreeMap<String, u64>,
+    /// How often nodes reported each kind of event.
+    pub told: BTreeMap<String, u64>,
+}
+
+impl Evidence {
+    /// A history and the reason why the cluster did not converge, without further facts.
+    #[must_use]
+    pub fn of(history: Result<History, String>, stuck: Option<String>) -> Self {
+        Self {
+            history,
+            findings: Vec::new(),
+            panics: Vec::new(),
+            stuck,
+            stall: None,
+            lost_quorum: false,
+            calm_since: Duration::ZERO,
+            standing: String::new(),
+            watched: None,
+            fired: BTreeMap::new(),
+            told: BTreeMap::new(),
+        }
+    }
 }
 
 /// The operations of all clients by outcome.
@@ -69,14 +87,14 @@ pub fn counts(history: &History) -> Counts {
 pub fn judge(scenario: &Scenario, seed: Seed, evidence: &Evidence) -> Report {
     let mut parts = vec![
         ("invariants", invariants(evidence)),
-        ("liveness", (scenario.expect)(evidence)),
+        ("liveness", liveness(scenario, evidence)),
     ];
     if let Some(watched) = &evidence.watched {
         parts.push(("watches", watching::judge(watched)));
     }
     let missing = match &evidence.history {
         Ok(history) => {
-            let judged = (scenario.usage.judge)(history, evidence.calm_since);
+            let judged = (scenario.workload.usage().judge)(history, evidence.calm_since);
             parts.push(("history", judged));
             parts.push(("coverage", coverage(scenario, seed, history, evidence)));
             None
@@ -136,19 +154,6 @@ fn invariants(evidence: &Evidence) -> Report {
     }
 }
 
-/// Passes if the cluster has converged.
-#[must_use]
-pub fn converges(evidence: &Evidence) -> Report {
-    match &evidence.stuck {
-        None => Report::pass(),
-        Some(reason) if evidence.may_be_stuck => {
-            Report::unknown(format!("too few nodes were left to converge {reason}"))
-        }
-        Some(reason) => Report::fail(format!("the cluster did not converge {reason}"))
-            .with_witness(evidence.standing.lines().map(str::to_owned)),
-    }
-}
-
 fn coverage(scenario: &Scenario, seed: Seed, history: &History, evidence: &Evidence) -> Report {
     let is_answered = |function: &str, moment| {
         history.clients().any(|operation| {
@@ -156,8 +161,10 @@ fn coverage(scenario: &Scenario, seed: Seed, history: &History, evidence: &Evide
         })
     };
     let unanswered_since = |moment| {
-        let mut functions = scenario.usage.functions.iter();
-        functions.find(|function| !is_answered(function, moment))
+        let mut functions = scenario.workload.usage().functions.iter();
+        // A workload of a few operations cannot show every kind.
+        let is_unlimited = scenario.workload.operations.is_none();
+        functions.find(|function| is_unlimited && !is_answered(function, moment))
     };
     if let Some(function) = unanswered_since(Duration::ZERO) {
         return Report::unknown(format!("no {function} was ever answered"));
@@ -168,10 +175,12 @@ fn coverage(scenario: &Scenario, seed: Seed, history: &History, evidence: &Evide
     {
         return Report::unknown(format!("no {function} was answered after the heal"));
     }
-    if !scenario.is_shown_by(seed, &evidence.fired) {
-        return Report::unknown("no fault of the scenario has struck");
-    }
-    Report::pass()
+    let count = |name: &str| {
+        let counted = evidence.fired.get(name).or(evidence.told.get(name));
+        counted.copied().unwrap_or(0)
+    };
+    let not_shown = scenario.not_shown(seed, count);
+    not_shown.map_or_else(Report::pass, Report::unknown)
 }
 
 #[cfg(test)]
@@ -193,16 +202,8 @@ mod tests {
 
     fn evidence(history: &str) -> Evidence {
         Evidence {
-            history: Ok(read(history.as_bytes(), None).unwrap()),
-            findings: Vec::new(),
-            panics: Vec::new(),
-            stuck: None,
-            may_be_stuck: false,
-            calm_since: Duration::ZERO,
-            without_quorum: Vec::new(),
-            standing: String::new(),
-            watched: None,
             fired: [("crash".to_owned(), 1)].into(),
+            ..Evidence::of(Ok(read(history.as_bytes(), None).unwrap()), None)
         }
     }
 
@@ -211,7 +212,7 @@ mod tests {
     /// The verdict of a scenario, or else of a swarm on registers.
     fn verdict(name: &str, evidence: &Evidence) -> Verdict {
         let swarm = Scenario {
-            usage: crate::workload::REGISTERS,
+            workload: crate::scenario::Workload::default(),
             ..find("swarm").unwrap().clone()
         };
         judge(find(name).unwrap_or(&swarm), SEED, evidence).verdict
@@ -246,7 +247,12 @@ mod tests {
         };
         assert!(!find("swarm").unwrap().options(SEED).faults.is_empty());
         assert_eq!(verdict("registers", &silent), Verdict::Unknown);
-        assert_eq!(verdict("registers", &evidence(GOOD)), Verdict::Pass);
+        let mark = find("swarm").unwrap().marks(SEED)[0].to_owned();
+        let struck = Evidence {
+            fired: [(mark, 1)].into(),
+            ..silent
+        };
+        assert_eq!(verdict("registers", &struck), Verdict::Pass);
     }
 
     #[test]
@@ -281,20 +287,28 @@ mod tests {
     }
 
     #[test]
-    fn cluster_that_may_be_stuck_is_no_bug_and_no_pass() {
-        let stuck = Evidence {
-            stuck: Some("after the heal: n1 knows no leader".to_owned()),
-            may_be_stuck: true,
+    fn stall_fails_and_so_does_a_converged_cluster_that_takes_no_put() {
+        let stall = Stall {
+            node: None,
+            quorum: [].into(),
+            from: Duration::ZERO,
+            until: Duration::from_secs(6),
+        };
+        let stalled = Evidence {
+            stall: Some(stall),
             ..evidence(GOOD)
         };
-        assert_eq!(verdict("crash", &stuck), Verdict::Unknown);
+        assert_eq!(verdict("crash", &stalled), Verdict::Fail);
+        let refused = r#"{"process":0,"type":"invoke","f":"put","key":"a","value":1}
+{"process":0,"type":"fail","f":"put","key":"a"}"#;
+        assert_eq!(verdict("crash", &evidence(refused)), Verdict::Fail);
     }
 
     #[test]
     fn after_amnesia_a_cluster_passes_when_it_refuses_to_serve() {
         let forgotten = Evidence {
             stuck: Some("after the heal: n1 knows no leader".to_owned()),
-            may_be_stuck: true,
+            lost_quorum: true,
             calm_since: Duration::from_secs(1),
             fired: [("disk-stale-image".to_owned(), 2)].into(),
             ..evidence(GOOD)
@@ -314,7 +328,7 @@ mod tests {
         };
         assert_eq!(verdict("amnesia", &answered), Verdict::Fail);
         let must_converge = Evidence {
-            may_be_stuck: false,
+            lost_quorum: false,
             ..forgotten
         };
         assert_eq!(verdict("amnesia", &must_converge), Verdict::Fail);

@@ -2,8 +2,9 @@
 //!
 //! | file | noun |
 //! |---|---|
-//! | [`scenario`] | [`Scenario`], which is data: machines, workload, faults, times |
-//! | [`catalog`] | all scenarios, by name |
+//! | [`scenario`] | [`Scenario`], the content of a TOML file: machines, workload, faults, times |
+//! | [`catalog`] | the built-in scenarios, by name |
+//! | `clients` | the clients of a run |
 //! | [`traffic`] | every call of the etcd API, drawn from the seed, against any endpoints |
 //! | [`api`] | that traffic in a simulated world |
 //! | [`client`] | a client that speaks etcd's API to one node |
@@ -17,8 +18,10 @@
 //! | [`disturb`] | what is done to the cluster meanwhile |
 //! | [`calm`] | the part of a run after the disturbance |
 //! | [`run`](mod@run) | one run: build, disturb, converge, judge, report |
-//! | [`judge`] | the verdict over a run, and what a cluster has to come to |
-//! | [`serving`] | whether writes went on while the cluster was disturbed |
+//! | [`judge`] | the verdict over a run |
+//! | [`serving`] | the verdict on liveness |
+//! | [`shrink`] | makes a failing run small |
+//! | [`coverage`] | what many runs together have tested |
 //! | [`soak`] | many runs, and the sum of their reports |
 //! | [`document`](mod@document) | everything that is known about a run, for its page |
 //! | [`lanes`] | nodes and faults of a run, read from its trace |
@@ -33,6 +36,8 @@ pub mod archive;
 pub mod calm;
 pub mod catalog;
 pub mod client;
+mod clients;
+pub mod coverage;
 pub mod disturb;
 pub mod document;
 pub mod engine;
@@ -44,6 +49,7 @@ pub mod run;
 pub mod scenario;
 pub mod serving;
 mod sessions;
+pub mod shrink;
 pub mod soak;
 pub mod traffic;
 pub mod transactions;
@@ -54,4 +60,4 @@ pub mod workload;
 pub use document::document;
 pub use engine::EngineName;
 pub use run::{Run, run};
-pub use scenario::{Faults, Scenario};
+pub use scenario::{Overrides, Scenario};

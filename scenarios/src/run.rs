@@ -1,54 +1,35 @@
-//! One run: build, disturb, converge, judge, report.
+//! One run: form the cluster, disturb it, heal it, let it converge, judge, report.
 //!
-//! Clients run on a machine of their own, which no partition cuts off. So they reach both sides of
-//! every cut, and a reader on the wrong side finds a node that serves stale reads. Clients go on
-//! after the disturbance, and these reads show whether acknowledged writes were lost.
+//! Liveness has two clocks. From the first request on, nodes have to serve whenever a quorum is
+//! able to ([`quorate_sim::progress`]). From the heal on, the whole cluster has to converge.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::runtime::{self, Instant};
+use quorate::runtime::buggify;
 use quorate_jepsen_style::check::Report;
-use quorate_jepsen_style::client::{Client, Pending};
-use quorate_jepsen_style::history::{History, Process, write};
-use quorate_jepsen_style::interpreter::{self, Settings};
+use quorate_jepsen_style::history::{History, write};
 use quorate_reports::{RunReport, Verdict};
 use quorate_sim::cluster::Cluster;
 use quorate_sim::cpu::thread_cpu_time;
 use quorate_sim::determinism::Recording;
 use quorate_sim::engine::{Engine, Madsim, Turmoil};
-use quorate_sim::faults::{Atlas, Schedule};
-use quorate_sim::host::HostId;
-use quorate_sim::liveness::is_legitimate;
 use quorate_sim::log::LogLine;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
-use quorate_sim::world::{SimulatedTime, SimulatedWorld, World, simulate};
+use quorate_sim::world::{SimulatedTime, SimulatedWorld, simulate};
 
-use crate::archive::Archive;
-use crate::calm::Calm;
-use crate::client::{EtcdClient, compact, last_write, voters};
-use crate::disturb::Disturbed;
+use crate::clients::Clients;
+use crate::disturb::disturb;
 use crate::engine::EngineName;
 use crate::judge::{Evidence, counts, judge, words};
-use crate::scenario::Scenario;
-use crate::serving::without_quorum;
-use crate::watching::{self, Follower, Watched};
-use crate::workload::Span;
+use crate::scenario::{Expect, Listed, Scenario};
 
-/// The machine of the clients. Nodes have lower numbers.
-const CLIENTS: HostId = HostId::new(200);
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS: Duration = Duration::from_secs(60);
-/// How long clients wait for open requests at the end.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The count of nodes that vote at the end and did not at the beginning.
-pub const ROLE_CHANGED: &str = "role-changed";
-/// The count of watchers that were too far behind, and had to list all keys again.
-pub const LISTED_AGAIN: &str = "watcher-listed-again";
+const ROLE_CHANGED: &str = "role-changed";
 
 /// The result of a run.
 #[derive(Debug, Clone)]
@@ -59,6 +40,8 @@ pub struct Run {
     pub history: History,
     /// The moment at which clients began to ask.
     pub asked_since: Duration,
+    /// The faults, also those that found no target.
+    pub injected: Vec<Listed>,
     /// The verdict of each judge.
     pub judged: Report,
     /// The trace, to be compared with another run of the seed.
@@ -70,7 +53,10 @@ pub struct Run {
 /// The command that repeats a run.
 #[must_use]
 pub fn repeat(scenario: &Scenario, seed: Seed, engine: EngineName) -> String {
-    format!("chaos run {} --seed {seed} --world {engine}", scenario.name)
+    format!(
+        "chaos run {} --seed {seed} --world {engine}",
+        scenario.arguments
+    )
 }
 
 /// Runs a scenario from a seed.
@@ -90,7 +76,7 @@ pub fn run(scenario: &Scenario, seed: Seed, engine: EngineName, keep: Keep) -> R
 pub fn not_run(scenario: &Scenario, seed: Seed, engine: EngineName, reason: String) -> RunReport {
     RunReport {
         format: quorate_reports::run::FORMAT,
-        scenario: scenario.name.to_owned(),
+        scenario: scenario.name.clone(),
         seed: seed.number(),
         world: engine.name().to_owned(),
         verdict: Verdict::NotRun,
@@ -109,42 +95,41 @@ pub fn not_run(scenario: &Scenario, seed: Seed, engine: EngineName, reason: Stri
     }
 }
 
-/// The results that are taken from a world before it is dropped.
-struct Left {
+/// What happened in a world.
+struct Lived {
     evidence: Evidence,
     asked_since: Duration,
+    injected: Vec<Listed>,
+}
+
+/// The results that are taken from a world before it is dropped.
+struct Left {
     recording: Recording,
     log: Vec<LogLine>,
-    told: Vec<(String, u64)>,
     simulated: Duration,
     cpu: Duration,
 }
 
 fn run_in<E: Engine>(scenario: &Scenario, seed: Seed, engine: EngineName, keep: Keep) -> Run {
-    let left = simulate::<E, _>(seed, keep, |world| {
-        if scenario.usage.requests.is_none() {
-            runtime::buggify::set_limits(crate::api::limits(seed).0);
+    let (lived, left) = simulate::<E, _>(seed, keep, |world| {
+        if let Some(bug) = &scenario.bug {
+            buggify::plant(&format!("bug/{bug}"));
         }
-        let (evidence, asked_since) = live(scenario, seed, world);
-        if let Ok(history) = &evidence.history {
+        Clients::set_limits(scenario, seed);
+        let lived = live(scenario, seed, world);
+        if let Ok(history) = &lived.evidence.history {
             note(world, history);
         }
-        let told = world.witness().told();
-        Left {
-            evidence,
-            asked_since,
+        let left = Left {
             recording: Recording::of(world.trace()),
             log: world.log().lines(),
-            told: told
-                .into_iter()
-                .map(|(name, times)| (name.to_owned(), times))
-                .collect(),
             simulated: world.now(),
             cpu: thread_cpu_time(),
-        }
+        };
+        (lived, left)
     });
-    let judged = judge(scenario, seed, &left.evidence);
-    let history = left.evidence.history.unwrap_or_default();
+    let judged = judge(scenario, seed, &lived.evidence);
+    let history = lived.evidence.history.unwrap_or_default();
     let (reason, lines) = words(&judged, &history);
     let report = RunReport {
         verdict: judged.verdict,
@@ -155,262 +140,111 @@ fn run_in<E: Engine>(scenario: &Scenario, seed: Seed, engine: EngineName, keep: 
             .iter()
             .map(|(name, part)| (name.clone(), part.verdict))
             .collect(),
-        faults: left.evidence.fired,
+        faults: lived.evidence.fired,
         trace_digest: left.recording.digest.to_string(),
         trace_events: left.recording.events,
         simulated_seconds: left.simulated.as_secs_f64(),
         cpu_seconds: left.cpu.as_secs_f64(),
-        recoveries: left.told.into_iter().collect(),
+        recoveries: lived.evidence.told,
         ..not_run(scenario, seed, engine, reason)
     };
     Run {
         report,
         history,
-        asked_since: left.asked_since,
+        asked_since: lived.asked_since,
+        injected: lived.injected,
         judged,
         recording: left.recording,
         log: left.log,
     }
 }
 
-/// Performs the phases of a run. Returns the evidence, and the moment at which clients began to
-/// ask.
-fn live<E: Engine>(
-    scenario: &Scenario,
-    seed: Seed,
-    world: &mut SimulatedWorld<E>,
-) -> (Evidence, Duration) {
-    let options = scenario.options(seed);
-    let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
-    let machines = 1..=options.nodes + options.reserve;
-    let machines: Vec<HostId> = machines.map(HostId::new).collect();
-    let plan = Schedule::new(&options, &machines, seed);
-    world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
-    let _ = world.start(CLIENTS);
-
+/// Performs the phases of a run.
+fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E>) -> Lived {
+    let (options, time) = (scenario.options(seed), scenario.time);
+    let has_points = options.buggify;
     let mut cluster = Cluster::plug(world, options);
-    // Nothing was done to the cluster yet, so it has to form.
     if let Err(reason) = cluster.form(FORMS) {
         let history = Err("no client asked anything, because the cluster did not form".to_owned());
         let stuck = format!("in the beginning: {reason}");
-        let evidence = evidence(&mut cluster, history, Some(stuck));
-        return (evidence, Duration::ZERO);
-    }
-
-    let at_first = voting(cluster.world());
-    let atlas = Atlas::new(&nodes, seed);
-    let mut followers = Vec::new();
-    let archive = Archive::default();
-    if scenario.watched {
-        followers.extend(nodes.iter().copied().map(Follower::new));
-        followers.push(Follower::wandering(nodes.clone()));
-        for follower in followers.iter().cloned() {
-            let following = follower.follow();
-            let _ = cluster.world().spawn(CLIENTS, following);
-        }
-        let compacting = archive.clone().compact(nodes.clone(), followers.clone());
-        let _ = cluster.world().spawn(CLIENTS, compacting);
-    } else if scenario.usage.requests.is_some() {
-        let compacting = compact(machines.clone());
-        let _ = cluster.world().spawn(CLIENTS, compacting);
-    }
-    // Clients also ask the machines in reserve, which answer once they have joined.
-    let calm = Calm::default();
-    let asked = cluster.world().now();
-    let answer = if scenario.usage.requests.is_some() {
-        cluster
-            .world()
-            .spawn(CLIENTS, ask::<E>(scenario, seed, machines, calm.clone()))
-    } else {
-        let settings = crate::traffic::Settings {
-            clients: scenario.workload.clients,
-            pause: scenario.workload.pause,
-            operations: None,
-            requests: Vec::new(),
-            authentication: None,
+        let mut evidence = Evidence::of(history, Some(stuck));
+        observe(&mut cluster, &mut evidence);
+        return Lived {
+            evidence,
+            asked_since: Duration::ZERO,
+            injected: Vec::new(),
         };
-        crate::api::start(
-            &mut cluster,
-            CLIENTS,
-            settings,
-            span(scenario, calm.clone()),
-            seed,
-        )
-    };
-    let mut disturbed = Disturbed {
-        cluster: &mut cluster,
-        plan,
-        nodes: &nodes,
-        atlas: &atlas,
-        marks: scenario.marks,
-        changes_within: scenario.calm_for + scenario.converges_within,
-        unfinished: None,
-    };
-    let lost = (scenario.disturb)(&mut disturbed, scenario.disturbed_for);
-    let unfinished = disturbed.unfinished;
-    calm.begin();
-    let calm_since = cluster.world().now() - asked;
-    let bound = scenario.calm_for + scenario.converges_within + TIMEOUT * 6;
-    let history = cluster.until(bound, || answer.take());
-    let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
-    // The overtime of the clients counts as time to converge.
-    let usual_end = asked + calm_since + scenario.calm_for + TIMEOUT;
-    let overtime = cluster.world().now().saturating_sub(usual_end);
-    let left = scenario.converges_within.saturating_sub(overtime);
-    let stuck = unfinished.or_else(|| cluster.converge(left).err());
-    let members: Vec<HostId> = cluster.status().iter().map(|node| node.host).collect();
-    let watched = (scenario.watched && stuck.is_none())
-        .then(|| last_write_is_seen(cluster.world(), &followers, &members, &archive));
-    let able: BTreeSet<HostId> = nodes
-        .iter()
-        .copied()
-        .filter(|host| !lost.contains(host))
-        .collect();
-    let may_be_stuck = stuck
-        .as_ref()
-        .is_some_and(|reason| is_legitimate(reason, &atlas, &able));
-    let stuck = stuck.map(|reason| format!("after the heal: {reason}"));
-    let without_quorum = without_quorum(cluster.world().absences(), nodes.len())
-        .into_iter()
-        .map(|outage| outage.start.saturating_sub(asked)..outage.end.saturating_sub(asked))
-        .collect();
+    }
+    let first_voters = voters(cluster.world());
+
+    let asked_since = cluster.world().now();
+    let clients = Clients::start(&mut cluster, scenario, seed);
+    cluster.demand_progress(time.progress);
+    cluster.world().set_buggify(has_points);
+    let injected = disturb(&mut cluster, scenario, seed);
+
+    if scenario.expect == Expect::Convergence {
+        cluster.heal();
+    }
+    let deadline = cluster.world().now() + time.calm + time.converge;
+    // A heal does not end a change of members, and such a change may move the leadership.
+    let changed = cluster.finish_changes(time.calm + time.converge);
+    let calm_since = cluster.world().now() - asked_since;
+    let history = clients.finish(&mut cluster, scenario);
+    let stall = cluster.finish_progress(time.progress * 2).err();
+    let left = deadline.saturating_sub(cluster.world().now());
+    let converged = changed.and_then(|()| cluster.converge(left));
+
+    let stuck = converged
+        .err()
+        .map(|reason| format!("after the heal: {reason}"));
     let mut evidence = Evidence {
-        may_be_stuck,
+        stall,
+        lost_quorum: !cluster.conditions().has_quorum(),
         calm_since,
-        without_quorum,
-        watched,
-        ..evidence(&mut cluster, history, stuck)
+        ..Evidence::of(history, stuck)
     };
-    // The wandering client has to list even where nothing fails.
-    let at_one_node = followers
-        .iter()
-        .filter(|follower| follower.node().is_some());
-    let listed = at_one_node.map(Follower::listings).sum::<u64>();
-    let listed = (listed > 0).then_some((LISTED_AGAIN.to_owned(), listed));
-    evidence.fired.extend(listed);
-    let at_last = voting(cluster.world());
-    if let (Some(first), Some(last)) = (at_first, at_last) {
-        let promoted = last.difference(&first).count();
-        let promoted = (promoted > 0).then_some((ROLE_CHANGED.to_owned(), promoted as u64));
-        evidence.fired.extend(promoted);
+    clients.testify(&mut cluster, &mut evidence);
+    let promoted = voters(cluster.world()).difference(&first_voters).count() as u64;
+    evidence
+        .fired
+        .extend((promoted > 0).then(|| (ROLE_CHANGED.to_owned(), promoted)));
+    if let Some(disaster) = scenario.disaster.filter(|_| evidence.stuck.is_none()) {
+        let overcome = cluster.overcome(disaster, time.converge);
+        evidence.stuck = overcome
+            .err()
+            .map(|reason| format!("after the disaster: {reason}"));
     }
-    (evidence, asked)
+    observe(&mut cluster, &mut evidence);
+    Lived {
+        evidence,
+        asked_since,
+        injected,
+    }
 }
 
-/// The present state of a cluster, to be judged.
-fn evidence<E: Engine>(
-    cluster: &mut Cluster<'_, E>,
-    history: Result<History, String>,
-    stuck: Option<String>,
-) -> Evidence {
-    let standing = stuck.as_ref().map(|_| cluster.describe());
+/// Adds to the evidence what the world has seen.
+fn observe<E: Engine>(cluster: &mut Cluster<'_, E>, evidence: &mut Evidence) {
+    if evidence.stuck.is_some() {
+        evidence.standing = cluster.describe();
+    }
     let (findings, panics) = cluster.findings();
-    let fired = cluster.world().fired().into_iter();
-    Evidence {
-        history,
-        findings: findings
-            .iter()
-            .map(ToString::to_string)
-            .chain(cluster.crowded())
-            .collect(),
-        panics: panics
-            .iter()
-            .map(|(host, text)| format!("{host} panicked: {text}"))
-            .collect(),
-        stuck,
-        may_be_stuck: false,
-        calm_since: Duration::ZERO,
-        without_quorum: Vec::new(),
-        standing: standing.unwrap_or_default(),
-        watched: None,
-        fired: fired
-            .map(|(name, times)| (name.to_owned(), times))
-            .collect(),
-    }
+    let findings = findings.iter().map(ToString::to_string);
+    evidence.findings = findings.chain(cluster.crowded()).collect();
+    let panics = panics.iter();
+    evidence.panics = panics
+        .map(|(host, text)| format!("{host} panicked: {text}"))
+        .collect();
+    let owned = |(name, times): (&str, u64)| (name.to_owned(), times);
+    let world = cluster.world();
+    evidence.fired.extend(world.fired().into_iter().map(owned));
+    evidence.told = world.witness().told().into_iter().map(owned).collect();
 }
 
-/// Makes a last write, and waits until every watcher of a member has seen it and the archive has
-/// everything that has changed.
-fn last_write_is_seen<E: Engine>(
-    world: &mut SimulatedWorld<E>,
-    followers: &[Follower],
-    members: &[HostId],
-    archive: &Archive,
-) -> Watched {
-    let mut watched = Watched::default();
-    let is_served = |node: HostId| members.contains(&node);
-    let served = || {
-        followers
-            .iter()
-            .filter(|follower| follower.node().is_some_and(is_served))
-    };
-    let Some(node) = served().find_map(Follower::node) else {
-        return watched;
-    };
-    let write = last_write(node);
-    if let Some(revision) = world.run(CLIENTS, TIMEOUT, write).flatten() {
-        let are_behind = |follower: &&Follower| follower.last() < revision;
-        world.until(watching::SEEN_WITHIN, |_| {
-            (!served().any(|follower| are_behind(&follower))).then_some(())
-        });
-        let silent = served().filter(are_behind);
-        watched.silent = silent.filter_map(Follower::node).collect();
-        watched.truth = world.until(TIMEOUT, |_| archive.upto(revision));
-    }
-    watched.followed = followers.iter().map(Follower::so_far).collect();
-    watched
-}
-
-/// The voters, as the first node reports them.
-fn voting<E: Engine>(world: &mut SimulatedWorld<E>) -> Option<BTreeSet<u64>> {
-    let asked = voters(HostId::new(1));
-    world.run(CLIENTS, TIMEOUT, asked).flatten()
-}
-
-/// Runs all clients and answers their history. A client that was lost is replaced by a new one,
-/// mostly on another node.
-fn ask<E: Engine>(
-    scenario: &Scenario,
-    seed: Seed,
-    nodes: Vec<HostId>,
-    calm: Calm,
-) -> impl Future<Output = Result<History, String>> + Send + use<E> {
-    let span = span(scenario, calm.clone());
-    let mut generator = scenario.workload.generator(&scenario.usage, span);
-    let settings = Settings {
-        clients: scenario.workload.clients,
-        seed: seed.labelled("workload").number(),
-        timeout: TIMEOUT,
-    };
-    async move {
-        let runtime = Ticking::new();
-        let mut clients = move |process: Process| -> Box<dyn Client> {
-            let number = match process {
-                Process::Client(number) => number as usize,
-                Process::Nemesis => 0,
-            };
-            Box::new(EtcdClient::of(nodes.clone(), number, calm.clone()))
-        };
-        interpreter::run(
-            &runtime,
-            &settings,
-            &mut clients,
-            &mut generator,
-            &mut |_| (),
-        )
-        .await
-        .map_err(|error| format!("the recording is broken: {error}"))
-    }
-}
-
-fn span(scenario: &Scenario, calm: Calm) -> Span {
-    Span {
-        time: scenario.disturbed_for + scenario.calm_for,
-        calm,
-        calm_for: scenario.calm_for,
-        // The cluster may take as long to converge after the heal.
-        overtime: scenario.converges_within,
-    }
+/// The members that vote in the newest applied configuration.
+fn voters<E: Engine>(world: &SimulatedWorld<E>) -> BTreeSet<u64> {
+    let newest = world.witness().configuration().into_iter();
+    newest.flat_map(|newest| newest.voters).flatten().collect()
 }
 
 /// Adds the digest of all answers to the trace.
@@ -423,32 +257,4 @@ fn note<E: Engine>(world: &SimulatedWorld<E>, history: &History) {
         "history",
         Detail::Number(Digest::of(&lines).value()),
     );
-}
-
-/// The runtime as the interpreter of workloads sees it, with the time since it began.
-struct Ticking {
-    started: Instant,
-}
-
-impl Ticking {
-    fn new() -> Self {
-        Self {
-            started: runtime::now(),
-        }
-    }
-}
-
-impl interpreter::Runtime for Ticking {
-    fn now(&self) -> Duration {
-        runtime::now() - self.started
-    }
-
-    fn sleep(&self, time: Duration) -> Pending<'static, ()> {
-        runtime::sleep(time)
-    }
-
-    fn spawn(&self, task: Pending<'static, ()>) {
-        // A dropped handle does not end the task.
-        drop(runtime::spawn(task));
-    }
 }

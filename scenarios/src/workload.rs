@@ -250,6 +250,7 @@ mod tests {
             clients: 4,
             registers: 3,
             pause: Duration::from_millis(10),
+            ..Workload::default()
         };
         let time = Duration::from_secs(5);
         let calm = Calm::default();
@@ -308,6 +309,7 @@ mod tests {
             clients: 1,
             registers: 3,
             pause: Duration::from_millis(10),
+            ..Workload::default()
         };
         let time = Duration::from_secs(5);
         let calm = Calm::default();

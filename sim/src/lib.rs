@@ -12,6 +12,7 @@
 //! | `invariants/` | what must hold at every moment, checked as it happens |
 //! | `cluster/` | a handle on a cluster of real nodes |
 //! | `liveness.rs` | whether a cluster has converged, or the first reason why not |
+//! | `progress.rs` | the rule that nodes serve whenever a quorum is able to |
 //! | `prelude.rs` | what most tests of clusters import |
 
 pub mod buggify;
@@ -21,6 +22,7 @@ pub mod invariants;
 pub mod liveness;
 pub mod options;
 pub mod prelude;
+pub mod progress;
 pub mod world;
 
 use quorate_simulator::sync;

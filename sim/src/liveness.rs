@@ -3,14 +3,12 @@
 //! It is not enough that all nodes are equal, because they can be equally old. A cluster has
 //! converged when all of this is true: every node runs and knows the same leader and the same
 //! members, no node reports a problem, no joint configuration is left, every node has applied what
-//! was ever applied, all states are equal, and a new write succeeds.
+//! was ever applied, all states are equal, memory agrees with them, and a new write succeeds.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use quorate::proto::store::Role;
 
-use crate::faults::Atlas;
 use crate::host::HostId;
 
 /// The state of one node.
@@ -124,6 +122,8 @@ pub enum NotYet {
     NotLevel(HostId, HostId),
     /// Two states differ after the same entries.
     StatesDiffer(HostId, HostId),
+    /// A node's database does not confirm this part of what the node holds in memory.
+    MemoryDiffers(HostId, &'static str),
     /// A change of the members is not done.
     Unchanged(HostId, &'static str),
     /// A new write does not succeed.
@@ -158,6 +158,9 @@ impl fmt::Display for NotYet {
                 )
             }
             Self::StatesDiffer(one, other) => write!(f, "the states of {one} and {other} differ"),
+            Self::MemoryDiffers(host, what) => {
+                write!(f, "the database of {host} does not confirm {what}")
+            }
             Self::Unchanged(host, what) => write!(f, "{host} has not {what} yet"),
             Self::WriteFails(why) => write!(f, "a new write fails: {why}"),
         }
@@ -224,17 +227,9 @@ pub fn states_equal(nodes: &[NodeStatus]) -> Result<(), NotYet> {
     Ok(())
 }
 
-/// Whether a cluster may stay as it is for this reason, because too few of its voters are able to
-/// work. Differing states are never legitimate.
-#[must_use]
-pub fn is_legitimate(reason: &NotYet, atlas: &Atlas, able: &BTreeSet<HostId>) -> bool {
-    !matches!(reason, NotYet::StatesDiffer(..)) && !atlas.must_serve(able)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seed::Seed;
 
     fn node(number: u16) -> NodeStatus {
         NodeStatus {
@@ -339,20 +334,5 @@ mod tests {
         assert_eq!(converged(&nodes, 50), Ok(()));
         nodes[2].keeps_log = true;
         assert!(matches!(converged(&nodes, 50), Err(NotYet::Behind { .. })));
-    }
-
-    #[test]
-    fn minority_may_be_stuck_but_never_differ() {
-        let hosts = [1, 2, 3].map(HostId::new);
-        let atlas = Atlas::new(&hosts, Seed::new(1));
-        let (one, all) = (BTreeSet::from([hosts[0]]), BTreeSet::from(hosts));
-        let leaderless = NotYet::NoLeader(hosts[0]);
-        assert!(is_legitimate(&leaderless, &atlas, &one));
-        assert!(!is_legitimate(&leaderless, &atlas, &all));
-        assert!(!is_legitimate(
-            &NotYet::StatesDiffer(hosts[0], hosts[1]),
-            &atlas,
-            &one
-        ));
     }
 }

@@ -83,13 +83,19 @@ impl Options {
         }
     }
 
-    /// A swarm on a cluster whose size the seed draws as well. Some of these clusters have machines
-    /// in reserve, and members that come and go. In some others disks are replaced.
+    /// The size of a cluster as the seed draws it: its nodes, and the machines in reserve.
     #[must_use]
-    pub fn wide_swarm(seed: Seed) -> Self {
+    pub fn drawn_size(seed: Seed) -> (u16, u16) {
         let mut rng = seed.labelled("shape").rng();
         let nodes = [3, 3, 3, 4, 5][rng.random_range(0..5)];
-        let reserve = [0, 0, 0, 1, 2][rng.random_range(0..5)];
+        (nodes, [0, 0, 0, 1, 2][rng.random_range(0..5)])
+    }
+
+    /// A swarm that draws from every kind of fault that a cluster promises to survive. With
+    /// machines in reserve, members come and go. Without them, disks may be damaged.
+    #[must_use]
+    pub fn wide_swarm(nodes: u16, reserve: u16, seed: Seed) -> Self {
+        let mut rng = seed.labelled("changes").rng();
         let mut options = Self {
             reserve,
             ..Self::swarm(nodes, seed)
@@ -98,27 +104,32 @@ impl Options {
             let changes = [Kind::Join, Kind::Leave, Kind::Remove];
             let weighed = changes.map(|kind| (kind, rng.random_range(1..=8)));
             options.faults.extend(weighed);
+            options
+                .faults
+                .extend(Self::some(&[Kind::JoinTwice], 0.4, seed));
         } else {
-            options.faults.extend(Self::wipes(seed));
+            // A member that has left could not make up for a lost disk.
+            options
+                .faults
+                .extend(Self::some(&Kind::DAMAGING, 0.15, seed));
         }
+        let of_operators = [Kind::Restart, Kind::Lead];
+        options.faults.extend(Self::some(&of_operators, 0.4, seed));
+        options.faults.extend(Self::some(&[Kind::Move], 0.2, seed));
+        // An overload costs seconds of CPU time.
+        options
+            .faults
+            .extend(Self::some(&[Kind::Overload], 0.02, seed));
         options
     }
 
-    /// In some clusters in which no member leaves, machines get empty disks. A member that has left
-    /// could not make up for a lost disk. The choice has a random stream of its own, so that the
-    /// other options do not depend on it.
-    fn wipes(seed: Seed) -> Option<(Kind, u32)> {
-        let mut rng = seed.labelled("wipes").rng();
-        rng.random_bool(0.3)
-            .then(|| (Kind::Wipe, rng.random_range(1..=4)))
-    }
-
-    /// Kinds of [`Kind::RARE`], each in one run of five.
-    fn rare(seed: Seed) -> impl Iterator<Item = (Kind, u32)> {
-        Kind::RARE.into_iter().filter_map(move |kind| {
+    /// Each of `kinds` with this chance, and a weight. Each kind has a stream of its own, so that
+    /// the other options do not depend on it.
+    fn some(kinds: &[Kind], chance: f64, seed: Seed) -> impl Iterator<Item = (Kind, u32)> {
+        kinds.iter().filter_map(move |kind| {
             let mut rng = seed.labelled(kind.name()).rng();
-            rng.random_bool(0.2)
-                .then(|| (kind, rng.random_range(1..=4)))
+            rng.random_bool(chance)
+                .then(|| (*kind, rng.random_range(1..=4)))
         })
     }
 
@@ -142,7 +153,7 @@ impl Options {
         } else {
             0
         };
-        faults.extend(Self::rare(seed));
+        faults.extend(Self::some(&Kind::RARE, 0.2, seed));
         Self {
             faults,
             fault_every: every,
@@ -346,9 +357,17 @@ mod tests {
 
     #[test]
     fn wide_swarms_have_all_sizes_and_members_come_and_go_only_where_machines_stand_by() {
-        let all: Vec<Options> = (0..100)
-            .map(|seed| Options::wide_swarm(Seed::new(seed)))
+        let all: Vec<Options> = (0..400)
+            .map(Seed::new)
+            .map(|seed| {
+                let (nodes, reserve) = Options::drawn_size(seed);
+                Options::wide_swarm(nodes, reserve, seed)
+            })
             .collect();
+        let faults = all.iter().flat_map(|options| &options.faults);
+        let drawn: BTreeSet<Kind> = faults.map(|(kind, _)| *kind).collect();
+        let never: Vec<Kind> = Kind::all().filter(|kind| !drawn.contains(kind)).collect();
+        assert_eq!(never, [Kind::IgnoredSyncs]);
         let sizes: BTreeSet<u16> = all.iter().map(|options| options.nodes).collect();
         assert_eq!(sizes, BTreeSet::from([3, 4, 5]));
         for options in &all {
@@ -362,8 +381,8 @@ mod tests {
             let mut kinds = options.faults.iter().map(|(kind, _)| *kind);
             kinds.any(|kind| kind == Kind::Wipe)
         });
-        assert!((5..40).contains(&wiped.count()));
+        assert!((15..70).contains(&wiped.count()));
         let moving = all.iter().filter(|options| options.reserve > 0);
-        assert!((20..60).contains(&moving.count()));
+        assert!((120..200).contains(&moving.count()));
     }
 }

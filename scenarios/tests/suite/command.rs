@@ -137,7 +137,7 @@ fn failure_of_the_harness_ends_with_3() {
 /// go.
 #[test]
 fn run_is_the_same_in_another_process() {
-    for (scenario, seed) in [("swarm", 11), ("swarm", 12), ("roles", 5)] {
+    for (scenario, seed) in [("swarm", 11), ("leave-under-load", 5)] {
         for (name, world) in [
             ("madsim", EngineName::Madsim),
             ("turmoil", EngineName::Turmoil),

@@ -3,6 +3,7 @@
 
 mod command;
 mod example;
+mod files;
 mod scenarios;
 
 #[test]

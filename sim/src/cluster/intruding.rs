@@ -1,4 +1,5 @@
-//! Sends intruders to the ports of the nodes: strangers, and members that lie.
+//! Sends intruders to the ports of the nodes: strangers, members that lie, and clients that
+//! send too much.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,21 +8,24 @@ use std::time::Duration;
 use quorate::ids::NodeId;
 use quorate::membership::MemberView;
 use quorate::node::Invitation;
+use quorate::proto::etcdserverpb::DeleteRangeRequest;
+use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::join::RoleWanted;
 use quorate::runtime;
+use tonic::Code;
 
 use super::members::remove;
 use super::requests::TIMEOUT;
-use super::service::{LINE_LIFE, Settings, config, peer_address};
-use super::{CLIENT_PORT, Cluster, RETRY};
+use super::service::{LINE_LIFE, Settings, config};
+use super::{CLIENT_PORT, Cluster, RETRY, client_channel};
 use crate::engine::Engine;
-use crate::faults::{Intrusion, Liar};
+use crate::faults::{Fault, Intrusion, Liar, LinkFault, Shape};
 use crate::host::HostId;
 use crate::intruders::{INTRUDERS, Ports, Standing, Visit, bother, join_to_lie, lie, stolen};
-use crate::net::groups;
 use crate::seed::Seed;
+use crate::sync::guard;
 use crate::trace::Place;
-use crate::world::{Answer, Later, Outcome, SimulatedTime as _, World as _};
+use crate::world::{Answer, Outcome, SimulatedTime as _, World as _};
 
 /// An intruder stays at least this long, because a liar has to join before it can lie.
 const SHORTEST: Duration = Duration::from_secs(1);
@@ -29,6 +33,11 @@ const SHORTEST: Duration = Duration::from_secs(1);
 /// The longest time for which a node is cut off so that it does not learn of a liar's admission.
 /// The cluster may need another leader meanwhile.
 const LONGEST_APART: Duration = Duration::from_secs(2);
+
+/// The number of requests of an overload, each on a connection of its own.
+const BURST: u32 = 36;
+/// The size of each of them. Together they are several times a node's memory for requests.
+const BURST_BYTES: usize = 1 << 20;
 
 /// The intruders of a run.
 #[derive(Default)]
@@ -56,6 +65,7 @@ impl<E: Engine> Cluster<'_, E> {
         let (name, outcome) = match intrusion {
             Intrusion::Stranger(seed) => ("stranger-comes", self.let_stranger_in(*seed, lasts)),
             Intrusion::Liar(liar) => ("liar-comes", self.let_liar_in(liar, lasts)),
+            Intrusion::Overload(host) => ("overloaded", self.overload(*host, lasts)),
         };
         if outcome == Outcome::Installed {
             let detail = format!("for {lasts:?}: {intrusion:?}");
@@ -103,7 +113,11 @@ impl<E: Engine> Cluster<'_, E> {
         };
         let clients = self.nodes.iter();
         let ports = Ports {
-            peers: self.nodes.iter().copied().map(peer_address).collect(),
+            peers: self
+                .nodes
+                .iter()
+                .map(|host| guard(&self.operator).peer_address(*host))
+                .collect(),
             clients: clients
                 .map(|host| format!("{}:{CLIENT_PORT}", host.ip()))
                 .collect(),
@@ -111,6 +125,30 @@ impl<E: Engine> Cluster<'_, E> {
         };
         let visit = self.visit(lasts);
         let _not_awaited = self.world.spawn(INTRUDERS, bother(visit, ports, seed));
+        Outcome::Installed
+    }
+
+    /// Sends more bytes to a node at once than it may have in flight.
+    fn overload(&mut self, host: HostId, lasts: Duration) -> Outcome {
+        if self.inner(host).is_none() {
+            return Outcome::Skipped("is not up");
+        }
+        for _ in 0..BURST {
+            let visit = self.visit(lasts);
+            // Nobody writes this key, so that its deletion changes no revision.
+            let request = DeleteRangeRequest {
+                key: vec![0; BURST_BYTES].into(),
+                ..DeleteRangeRequest::default()
+            };
+            let _not_awaited = self.world.spawn(INTRUDERS, async move {
+                let mut kv = KvClient::new(client_channel(host, lasts));
+                if let Err(status) = kv.delete_range(request).await
+                    && status.code() == Code::ResourceExhausted
+                {
+                    visit.count("overload-refused", status.message().to_owned());
+                }
+            });
+        }
         Outcome::Installed
     }
 
@@ -132,9 +170,8 @@ impl<E: Engine> Cluster<'_, E> {
         let first = unknown_to.and_then(|host| Some(self.inner(host)?.identity().node));
         if let Some(alone) = unknown_to {
             let others = self.nodes.iter().copied().filter(|host| *host != alone);
-            let (_, rules) = self.world.cut(groups(&[vec![alone], others.collect()]));
-            self.world.later(apart, Later::Mend(rules));
-            self.world.note_absence(alone, apart);
+            let sides = Shape::Groups(vec![vec![alone], others.collect()]);
+            let _ = self.inject(&Fault::Link(LinkFault::Cut(sides)), apart);
             self.intruders.apart_until = now + apart;
         }
         self.intruders.liars += 1;

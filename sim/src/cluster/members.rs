@@ -1,5 +1,6 @@
 //! The work of an operator on members. Each request is repeated until it is done.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +74,8 @@ impl<E: Engine> Cluster<'_, E> {
     pub fn change(&mut self, change: &MemberChange) -> Outcome {
         match *change {
             MemberChange::Join => self.join_one(),
+            MemberChange::JoinTwice => self.join_two(),
+            MemberChange::Move(host) => self.move_address(host),
             MemberChange::Leave(host) => self.let_go(host, Goal::Leave),
             MemberChange::Restart(host) => self.restart(host),
             MemberChange::Lead(host) => self.ask_to_lead(host),
@@ -132,7 +135,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// The member that lives on a machine, or was the last one there. The invariants do not know a
     /// spare, because it has never opened a log.
-    fn member(&self, host: HostId) -> Option<u64> {
+    pub(super) fn member(&self, host: HostId) -> Option<u64> {
         let running = self.running_member(host);
         running.or_else(|| self.world.witness().member(host))
     }
@@ -203,7 +206,10 @@ impl<E: Engine> Cluster<'_, E> {
         loop {
             match self.changes_done() {
                 Err(reason) if self.world.now() >= deadline => return Err(reason),
-                Err(_) => self.world.advance(RETRY),
+                Err(_) => {
+                    self.probe();
+                    self.world.advance(RETRY);
+                }
                 Ok(()) => return Ok(()),
             }
         }
@@ -234,6 +240,31 @@ impl<E: Engine> Cluster<'_, E> {
         guard(&self.operator).later.insert(host);
         self.request(host, Goal::Join);
         self.world.start(host)
+    }
+
+    /// Starts two machines without members, and gives both the same line.
+    fn join_two(&mut self) -> Outcome {
+        let machines = (1..=self.options.nodes + self.options.reserve).map(HostId::new);
+        let free = machines.filter(|host| !self.nodes.contains(host));
+        let rivals: BTreeSet<HostId> = free.take(2).collect();
+        if rivals.len() < 2 || !guard(&self.operator).rivals.is_empty() {
+            return Outcome::Skipped("there are no two free machines");
+        }
+        guard(&self.operator).rivals = rivals;
+        let _ = self.join_one();
+        self.join_one()
+    }
+
+    /// Restarts a node at another address.
+    fn move_address(&mut self, host: HostId) -> Outcome {
+        let outcome = self.restart(host);
+        if outcome == Outcome::Installed {
+            *guard(&self.operator).moves.entry(host).or_default() += 1;
+            let address = guard(&self.operator).peer_address(host);
+            self.world
+                .count(Place::Host(host), "address-changed", address);
+        }
+        outcome
     }
 
     /// Tells a node to stop gracefully. Its service starts it again.
@@ -301,7 +332,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.request(host, Goal::Replace(member));
     }
 
-    fn request(&mut self, host: HostId, what: Goal) {
+    pub(super) fn request(&mut self, host: HostId, what: Goal) {
         self.changes.push(MemberRequest {
             host,
             what,
@@ -358,6 +389,7 @@ impl<E: Engine> Cluster<'_, E> {
         };
         self.world
             .count(Place::Host(request.host), done, String::new());
+        guard(&self.operator).rivals.remove(&request.host);
         if matches!(request.what, Goal::Leave(_) | Goal::Remove(_)) {
             // The data of a former member is of no use. The machine can join again, as another
             // member.
@@ -387,10 +419,14 @@ impl<E: Engine> Cluster<'_, E> {
         // A machine that lost its power after it was admitted and before it had stored its identity
         // needs another line.
         let refused = |with| self.refusal(host).is_some_and(|why| why.contains(with));
-        if refused(USED_UP) {
-            guard(&self.operator).own.remove(&host);
-        }
         let namesake = refused(TAKEN).then(|| host.to_string());
+        if refused(USED_UP) {
+            guard(&operator).own.remove(&host);
+            if guard(&operator).rivals.remove(&host) {
+                self.world
+                    .count(Place::Host(host), "second-join-refused", String::new());
+            }
+        }
         let asking = async move {
             match what {
                 Goal::Join => make_line(&inner, host, &operator).await,
@@ -412,9 +448,27 @@ impl<E: Engine> Cluster<'_, E> {
 
 /// Makes a join line for one machine.
 async fn make_line(inner: &NodeHandle, host: HostId, operator: &SharedOperator) -> bool {
+    if guard(operator).rivals.contains(&host) {
+        return make_line_for_rivals(inner, host, operator).await;
+    }
     let made = inner.invite(invitation(1, host.to_string())).await;
     made.map(|(line, _)| guard(operator).own.insert(host, line))
         .is_ok()
+}
+
+/// Makes one line for both rivals, unless they have it.
+async fn make_line_for_rivals(inner: &NodeHandle, host: HostId, operator: &SharedOperator) -> bool {
+    if guard(operator).own.contains_key(&host) {
+        return true;
+    }
+    let Ok((line, _)) = inner.invite(invitation(1, String::new())).await else {
+        return false;
+    };
+    let mut operator = guard(operator);
+    for rival in operator.rivals.clone() {
+        operator.own.entry(rival).or_insert_with(|| line.clone());
+    }
+    true
 }
 
 /// Removes a member that is dead.

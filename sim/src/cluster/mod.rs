@@ -5,11 +5,17 @@
 //!
 //! `service` runs a node on a machine. `members` does what an operator does to members. `intruding`
 //! lets liars and strangers in. `requests` asks one node, and `view` looks at all of them.
-//! `handles` has what a test does to a node or a link.
+//! `handles` has what a test does to a node or a link. `outage` says what a fault takes away, and
+//! `probing` holds the cluster to the rule of progress. `memory` compares what a node holds in
+//! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 
+mod disaster;
 mod handles;
 mod intruding;
 mod members;
+mod memory;
+mod outage;
+mod probing;
 mod requests;
 mod service;
 mod view;
@@ -20,11 +26,14 @@ use std::time::Duration;
 
 use quorate::raft::config::Timing;
 
+pub use self::disaster::Disaster;
 pub use self::handles::{Cut, NodeHandle};
 pub use self::requests::{Failure, client_address, client_channel};
 
 use self::intruding::Intruders;
 use self::members::{Goal, MemberRequest};
+use self::outage::Outage;
+use self::probing::Probing;
 use self::service::{Registry, Settings, SharedOperator, run_service};
 use crate::engine::Engine;
 use crate::faults::{Fault, Schedule};
@@ -35,19 +44,13 @@ use crate::options::Options;
 use crate::seed::Seed;
 use crate::sync::guard;
 use crate::trace::Keep;
-use crate::world::{SimulatedTime, SimulatedWorld, World, simulate};
+use crate::world::{Outcome, SimulatedTime, SimulatedWorld, World, simulate};
 
 /// The port for clients on each machine.
 const CLIENT_PORT: u16 = 7000;
 
 /// How long a service waits before it starts its node again.
 const RETRY: Duration = Duration::from_millis(500);
-
-/// Until a fault has struck, a pause between two faults is at most the planned duration divided by
-/// this.
-const HURRIED: u32 = 30;
-/// Until a fault has struck, a disturbance may last up to this many times its planned length.
-const PROLONGED: u32 = 4;
 
 /// The machine whose node makes the cluster.
 const FIRST: HostId = HostId::new(1);
@@ -69,6 +72,9 @@ pub struct Cluster<'world, E: Engine> {
     unhealthy: Option<BTreeMap<HostId, Duration>>,
     intruders: Intruders,
     timing: Timing,
+    /// What the injected faults take away, each until its end.
+    outages: Vec<(Duration, Outage)>,
+    probing: Option<Probing>,
 }
 
 /// Makes a world with a cluster, waits until the cluster has formed, and gives it to `body`.
@@ -153,6 +159,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
             unhealthy: None,
             intruders: Intruders::default(),
             timing,
+            outages: Vec::new(),
+            probing: None,
         }
     }
 
@@ -180,6 +188,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 let status = self.status();
                 return converged(&status, 0).and(Err(NotYet::WriteFails(format!("{status:?}"))));
             }
+            self.drive_changes();
             self.world.advance(self.timing.heartbeat());
         }
         Ok(())
@@ -241,42 +250,41 @@ impl<'world, E: Engine> Cluster<'world, E> {
         self.world.advance(duration);
     }
 
-    /// Injects the faults of a plan for the given time. Faults that are not over then end on their
-    /// own, or with a heal.
-    ///
-    /// A fault may strike nothing. For example, a ring of three machines cuts no link, and there
-    /// may be no connection to reset. If none of `marks` has struck in two thirds of the time, the
-    /// pauses between faults become short until one of them strikes, and the faults may go on for
-    /// [`PROLONGED`] times as long. Without marks, any fault that the options name will do.
+    /// Injects a fault that ends after `lasts`. A fault that would destroy more data than the
+    /// voters can spare is skipped.
+    pub fn inject(&mut self, fault: &Fault, lasts: Duration) -> Outcome {
+        let outcome = match fault {
+            Fault::Member(change) => self.change(change),
+            Fault::Damage(damage) => self.damage(*damage, lasts),
+            Fault::Intrusion(intrusion) => self.intrude(intrusion, lasts),
+            fault => fault.inject(self.world, lasts),
+        };
+        if outcome == Outcome::Installed {
+            self.note_outage(fault, lasts);
+        }
+        outcome
+    }
+
+    /// Injects the faults of a plan for the given time, or [longer](Schedule::next_due) while none
+    /// of `marks` has struck. Without marks, any fault that the options name will do. Faults that
+    /// are not over then end on their own, or with a heal.
     pub fn run_faults(&mut self, plan: &mut Schedule, duration: Duration, marks: &[&str]) {
         let begun = self.world.now();
-        let deadline = begun + duration;
         self.world.set_buggify(self.options.buggify);
-        for planned in plan {
-            let mut due = self.world.now() + planned.after;
+        loop {
             let fired = self.world.fired();
             let has_struck = match marks {
                 [] => self.options.strikes().any(|name| fired.contains_key(name)),
                 marks => marks.iter().any(|name| fired.contains_key(name)),
             };
-            let mut end = deadline;
-            if !has_struck {
-                let hurried = self.world.now() + duration / HURRIED;
-                due = due.min(hurried.max(begun + duration * 2 / 3));
-                end = begun + duration * PROLONGED;
-            }
-            if due >= end {
+            let now = self.world.now() - begun;
+            let Some((due, planned)) = plan.next_due(now, duration, has_struck) else {
                 break;
-            }
-            self.wait_until(due);
-            match planned.fault {
-                Fault::Member(change) => drop(self.change(&change)),
-                Fault::Damage(damage) => drop(self.damage(damage, planned.lasts)),
-                Fault::Intrusion(intrusion) => drop(self.intrude(&intrusion, planned.lasts)),
-                fault => drop(fault.inject(self.world, planned.lasts)),
-            }
+            };
+            self.wait_until(begun + due);
+            let _ = self.inject(&planned.fault, planned.lasts);
         }
-        self.wait_until(deadline);
+        self.wait_until(begun + duration);
     }
 
     /// Lets the cluster run until `condition` returns a value, but no longer than `bound`. Changes
@@ -288,30 +296,32 @@ impl<'world, E: Engine> Cluster<'world, E> {
     ) -> Option<T> {
         let deadline = self.world.now() + bound;
         loop {
-            self.drive_changes();
-            let left = deadline.saturating_sub(self.world.now());
-            let while_unchanged = if self.changes.is_empty() {
-                left
-            } else {
-                left.min(RETRY)
-            };
-            let response = self.world.until(while_unchanged, |_| condition());
-            if response.is_some() || self.world.now() >= deadline {
-                return response;
+            let step = self.tend(deadline);
+            let answer = self.world.until(step, |_| condition());
+            if answer.is_some() || self.world.now() >= deadline {
+                return answer;
             }
         }
     }
 
     /// Lets the cluster run until this moment. Changes of the members go on meanwhile.
-    fn wait_until(&mut self, deadline: Duration) {
+    pub fn wait_until(&mut self, deadline: Duration) {
         while self.world.now() < deadline {
-            let left = deadline.saturating_sub(self.world.now());
-            if self.changes.is_empty() {
-                self.world.advance(left);
-                return;
-            }
-            self.drive_changes();
-            self.world.advance(left.min(RETRY));
+            let step = self.tend(deadline);
+            self.world.advance(step);
+        }
+    }
+
+    /// Drives the changes of members and the probes. Returns how long the world may run before the
+    /// next call.
+    fn tend(&mut self, deadline: Duration) -> Duration {
+        self.drive_changes();
+        self.probe();
+        let left = deadline.saturating_sub(self.world.now());
+        if self.changes.is_empty() && self.probing.is_none() {
+            left
+        } else {
+            left.min(RETRY)
         }
     }
 
@@ -321,6 +331,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     /// from. If the node refuses to start or stays unhealthy, it is [replaced](Self::replace).
     pub fn heal(&mut self) {
         let _ = self.world.heal();
+        self.outages.retain(|(_, outage)| outage.outlasts_heal);
         self.intruders.end();
         self.unhealthy = Some(BTreeMap::new());
         for host in self.world.suspect().clone() {

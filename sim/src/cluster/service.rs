@@ -19,10 +19,14 @@ use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;
 
+use super::disaster::Rescue;
 use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
 use crate::sync::guard;
+
+/// The first port for other members on each machine.
+const PEER_PORT: u16 = 7001;
 
 /// The state of a node that starts and has met no error yet.
 pub(super) const STARTING: &str = "begins";
@@ -45,11 +49,34 @@ pub(super) struct Operator {
     pub(super) own: BTreeMap<HostId, JoinLine>,
     /// Machines that join later. Each waits for a line of its own.
     pub(super) later: BTreeSet<HostId>,
+    /// Machines that were given one line together, which admits only one of them.
+    pub(super) rivals: BTreeSet<HostId>,
+    /// How often each machine has moved to another address.
+    pub(super) moves: BTreeMap<HostId, u16>,
+    /// The machine on which a new history begins at the next start, and how it begins.
+    pub(super) rescue: Option<(HostId, Rescue)>,
+    /// How often the process of each machine has started.
+    pub(super) starts: BTreeMap<HostId, u64>,
     /// How to tell a node that is up to stop.
     stops: BTreeMap<HostId, Arc<Notify>>,
 }
 
 impl Operator {
+    /// The address at which a machine serves other members. Each move takes the next port.
+    pub(super) fn peer_address(&self, host: HostId) -> String {
+        let moves = self.moves.get(&host).copied().unwrap_or(0);
+        format!("{}:{}", host.ip(), PEER_PORT + moves % 10_000)
+    }
+
+    /// Writes the present addresses into a node's configuration. A node that moves alone finds the
+    /// others. If several have moved, the operator has to say where they are.
+    fn address(&self, host: HostId, config: &mut NodeConfig) {
+        config.listen_peer = self.peer_address(host);
+        config.advertise_peer = vec![self.peer_address(host)];
+        let others = self.moves.keys().filter(|other| **other != host);
+        config.find_members = others.map(|other| self.peer_address(*other)).collect();
+    }
+
     /// Tells a node to stop. Returns false if it is not up.
     pub(super) fn stop(&self, host: HostId) -> bool {
         let stop = self.stops.get(&host);
@@ -79,6 +106,16 @@ pub(super) async fn run_service(
     operator: SharedOperator,
 ) {
     guard(&registry).insert(host, NodeState::Starting(STARTING.to_owned()));
+    *guard(&operator).starts.entry(host).or_default() += 1;
+    let rescue = guard(&operator).rescue.take_if(|(at, _)| *at == host);
+    if let Some((_, rescue)) = rescue {
+        let mut config = config(host, &settings);
+        guard(&operator).address(host, &mut config);
+        if let Err(reason) = rescue.perform(&config, &operator) {
+            guard(&registry).insert(host, NodeState::Starting(reason));
+            return;
+        }
+    }
     let show = |error: &NodeError| {
         guard(&registry).insert(host, NodeState::Starting(error.to_string()));
     };
@@ -123,7 +160,8 @@ async fn start_node(
     settings: &Settings,
     operator: &SharedOperator,
 ) -> Result<Node, NodeError> {
-    let config = config(host, settings);
+    let mut config = config(host, settings);
+    guard(operator).address(host, &mut config);
     let (later, made) = {
         let operator = guard(operator);
         (operator.later.contains(&host), operator.general.is_some())
@@ -169,17 +207,14 @@ pub(super) fn invitation(uses: u32, name: String) -> Invitation {
     }
 }
 
-pub(super) fn peer_address(host: HostId) -> String {
-    format!("{}:7001", host.ip())
-}
-
 pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
+    let peer_address = format!("{}:{PEER_PORT}", host.ip());
     NodeConfig {
         data_dir: PathBuf::from("/data"),
         name: host.to_string(),
         listen_client: format!("{}:{CLIENT_PORT}", host.ip()),
-        listen_peer: peer_address(host),
-        advertise_peer: vec![peer_address(host)],
+        listen_peer: peer_address.clone(),
+        advertise_peer: vec![peer_address],
         find_members: vec![],
         advertise_client: vec![format!("http://{}:{CLIENT_PORT}", host.ip())],
         failure_domain: settings.failure_domain.clone(),

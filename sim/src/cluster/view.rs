@@ -233,6 +233,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.replace_unreadable(&nodes);
         converged(&nodes, wanted)?;
         states_equal(&nodes)?;
+        self.memory_agrees()?;
         // The digests took time, in which a change of the members may have begun.
         converged(&self.status(), wanted)?;
         if self.world.witness().is_joint() {

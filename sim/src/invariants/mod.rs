@@ -20,10 +20,11 @@
 //! | logs match | Raft, figure 3, Log Matching | `log_matching.rs` |
 //! | states are equal after the same entries | the state machine is a function of the log | `states_equal.rs` |
 //! | configurations follow each other safely | Raft, section 6 | `safe_configuration.rs` |
-//! | the member table and Raft name the same voters | ours | `roles_match.rs` |
+//! | the member table and Raft agree on voters and standbys | ours | `roles_match.rs` |
 //! | a token admits as many nodes as it was made for | ours | `token_once.rs` |
 //! | a removed member is not served | ours | `removed_refused.rs` |
 //! | a lease does not expire early | etcd's leases | `lease_lives.rs` |
+//! | a leader's decision takes effect only in its own term | ours | `own_term.rs` |
 //!
 //! `liveness.rs` has the properties that only all nodes together can show after the heal. For
 //! example, a node that was cut off while members changed has to rejoin.
@@ -42,6 +43,7 @@ mod ledger;
 mod log_matching;
 mod monotonic_vote;
 mod one_leader;
+mod own_term;
 mod purged_behind;
 mod removed_refused;
 mod revision_order;
@@ -119,6 +121,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<token_once::TokenOnce>::default(),
         Box::<removed_refused::RemovedRefused>::default(),
         Box::<lease_lives::LeaseLives>::default(),
+        Box::<own_term::OwnTerm>::default(),
     ]
 }
 
@@ -156,6 +159,8 @@ struct Inner {
     invariants: Vec<Box<dyn Invariant>>,
     findings: Vec<Finding>,
     told: BTreeMap<&'static str, u64>,
+    /// The last index that belongs to an earlier history, or 0.
+    inherited: u64,
 }
 
 impl Witness {
@@ -167,10 +172,19 @@ impl Witness {
             invariants: all(),
             findings: Vec::new(),
             told: BTreeMap::new(),
+            inherited: 0,
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
         }
+    }
+
+    /// A recovery or a restore begins a new history, of which the old one promises nothing.
+    /// Findings and counts stay. The new log has the old entries up to index `inherited`.
+    pub fn begin_history(&self, inherited: u64) {
+        let mut inner = guard(&self.inner);
+        inner.inherited = inherited;
+        (inner.ledger, inner.invariants) = (Ledger::default(), all());
     }
 
     /// A process starts on a machine.
@@ -197,8 +211,16 @@ impl Witness {
             invariants,
             findings,
             told,
+            inherited,
         } = &mut *inner;
         *told.entry(kind(event)).or_default() += 1;
+        // A node that joins a recovered cluster replays the members of the earlier history.
+        if let Event::Configured { at: (_, index), .. } | Event::Members { index, .. } = event
+            && *inherited > 0
+            && index <= inherited
+        {
+            return;
+        }
         let seen = Seen {
             time,
             host,
@@ -231,6 +253,12 @@ impl Witness {
         let inner = guard(&self.inner);
         let newest = inner.ledger.configuration(u64::MAX);
         newest.is_some_and(|configuration| configuration.survives(lost))
+    }
+
+    /// The newest configuration that a node has applied.
+    #[must_use]
+    pub fn configuration(&self) -> Option<Configuration> {
+        guard(&self.inner).ledger.configuration(u64::MAX).cloned()
     }
 
     /// All violations, from the first to the last.

@@ -1,5 +1,6 @@
-//! The member table and Raft's configuration name the same voters, and no voter gives up its log,
-//! on which others count.
+//! The member table and Raft's configuration name the same voters, every learner is a standby, and
+//! no voter gives up its log, on which others count. A standby may become a learner later, so only
+//! a cluster that has converged is checked for that.
 //!
 //! A joint configuration is not compared, because the member table changes with the entry that ends
 //! it.
@@ -34,6 +35,10 @@ fn table_matches(seen: &Seen<'_>, index: u64, roles: &[(u64, i32)]) -> Result<()
     let Some(configuration) = configuration.filter(|found| !found.is_joint()) else {
         return Ok(());
     };
+    let is_standby = |node: &u64| roles.contains(&(*node, Role::Standby.into()));
+    if let Some(&node) = configuration.standbys.iter().find(|node| !is_standby(node)) {
+        return Err(Violation::LearnerNoStandby { index, node });
+    }
     let voters = roles
         .iter()
         .filter(|(_, role)| *role == i32::from(Role::Voter));
@@ -99,6 +104,18 @@ mod tests {
             configuration: [1, 2, 3].into(),
         };
         assert_eq!(tell(RolesMatch, 3, &[members(4, &[1, 2])]), Err(broken));
+    }
+
+    #[test]
+    fn learner_that_the_table_calls_a_spare_is_seen() {
+        let learning = Event::Configured {
+            at: (1, 5),
+            voters: vec![vec![1, 2, 3]],
+            standbys: vec![90],
+        };
+        let broken = Violation::LearnerNoStandby { index: 5, node: 90 };
+        let story = [(1, learning), members(5, &[1, 2, 3])];
+        assert_eq!(tell(RolesMatch, 3, &story), Err(broken));
     }
 
     #[test]

@@ -213,6 +213,24 @@ pub enum Violation {
         /// The voters in Raft's configuration.
         configuration: BTreeSet<u64>,
     },
+    /// Raft replicates to a learner that the member table does not call a standby.
+    #[error(
+        "roles and configuration: as of index {index} node {node:x} is a learner and no standby"
+    )]
+    LearnerNoStandby {
+        /// The index.
+        index: u64,
+        /// The learner.
+        node: u64,
+    },
+    /// The decision of a leader took effect in an entry of another term.
+    #[error("own term: a command of the leader of term {term} took effect in entry {entry:?}")]
+    OtherTerm {
+        /// The term that the command names.
+        term: u64,
+        /// The entry.
+        entry: EntryId,
+    },
     /// A voter gave up its log, on which others count.
     #[error(
         "roles and configuration: {host} gave up its log and votes in the configuration of index {index}"

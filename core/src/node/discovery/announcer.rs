@@ -38,7 +38,8 @@ impl Announcer {
             let failure_domain = self.changes.failure_domain();
             let wanted = self.changes.description(failure_domain, row.leaving);
             let is_announced = is_announced(&wanted, row);
-            if is_announced && !certificate_is_old {
+            if is_announced && !certificate_is_old || runtime::planted!("bug/address.not-announced")
+            {
                 return;
             }
             if !is_announced {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use rusqlite::{Connection, OptionalExtension};
 
+use super::auth::Auth;
 use super::batch::RevisionEvents;
 use super::change::Listening;
 use super::counters::{self, Applied, Counters};
@@ -253,6 +254,11 @@ impl Reader {
     /// The cluster's own tables, all as of one applied entry.
     pub fn roster(&self) -> Result<Roster, StateError> {
         self.at_one_state(|connection| Roster::read(connection, &Counters::read(connection)?))
+    }
+
+    /// The users and their rights, as the database has them.
+    pub fn auth(&self) -> Result<Auth, StateError> {
+        self.at_one_state(Auth::read)
     }
 
     /// Number of existing keys.

@@ -2,16 +2,18 @@
 
 use std::num::NonZeroUsize;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_reports::Exit;
 use quorate_scenarios::catalog;
+use quorate_scenarios::scenario::Refusal;
 use quorate_scenarios::soak::Soak;
-use quorate_scenarios::{EngineName, Scenario};
+use quorate_scenarios::{EngineName, Overrides, Scenario};
 use quorate_sim::seed::Seed;
 
+use crate::explore::{Cover, Shrink};
 use crate::worker;
 
 /// Breaks clusters in simulated worlds, and judges what their clients saw.
@@ -86,6 +88,16 @@ enum Command {
         /// A name from `chaos list`.
         name: String,
     },
+    /// Makes a failing run small, and saves it as a scenario file.
+    ///
+    /// Drops faults, operations, clients, nodes and time while the run fails in the same way. In
+    /// the folder scenarios/regressions the file is a test. Exit status: 0 if the file was saved, 2
+    /// if the run does not fail.
+    Shrink(Shrink),
+    /// Runs many seeds, and shows which faults met which requests and which places were reached.
+    ///
+    /// Exit status: 1 if a run failed, and otherwise 2 if a place was not reached.
+    Coverage(Cover),
     /// Runs a scenario twice and compares the traces.
     Twice {
         #[command(flatten)]
@@ -94,15 +106,18 @@ enum Command {
 }
 
 #[derive(Args, Debug)]
-struct Which {
-    /// A name from `chaos list`.
+pub(crate) struct Which {
+    /// A name from `chaos list`, or a scenario file that ends in .toml.
+    #[arg(value_name = "SCENARIO")]
     name: String,
-    /// A number, or the hash of a commit.
-    #[arg(long, default_value_t = Seed::new(1))]
-    seed: Seed,
-    /// The engine of the simulated world: madsim or turmoil.
-    #[arg(long, default_value_t = EngineName::Madsim)]
-    world: EngineName,
+    /// A number, or the hash of a commit [default: that of the file, or 1]
+    #[arg(long)]
+    seed: Option<Seed>,
+    /// The engine of the simulated world: madsim or turmoil [default: that of the file, or madsim]
+    #[arg(long)]
+    world: Option<EngineName>,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 /// The format of a report.
@@ -137,6 +152,10 @@ pub(crate) enum Order {
     ServeSoak(&'static Scenario),
     /// Performs two runs and compares them.
     Twice(Target),
+    /// Shrinks a failing run.
+    Shrink(Shrink),
+    /// Measures coverage.
+    Coverage(Cover),
 }
 
 /// The engines of a soak.
@@ -149,7 +168,7 @@ fn worlds(typed: &str) -> Result<Worlds, String> {
     }
 }
 
-fn seeds(typed: &str) -> Result<Range<u64>, String> {
+pub(crate) fn seeds(typed: &str) -> Result<Range<u64>, String> {
     let parsed = || {
         let (from, to) = typed.split_once("..")?;
         let range: Range<u64> = from.parse().ok()?..to.parse().ok()?;
@@ -170,19 +189,33 @@ pub(crate) struct Target {
     pub(crate) world: EngineName,
 }
 
-fn scenario(name: &str) -> Result<&'static Scenario, Exit> {
+/// The built-in scenario of this name, or the scenario in this file.
+pub(crate) fn scenario(name: &str) -> Result<&'static Scenario, Exit> {
+    if name.ends_with(".toml") {
+        return kept(Scenario::read(Path::new(name), &EngineName::Madsim.kinds()));
+    }
     catalog::find(name).ok_or_else(|| {
         eprintln!("chaos: there is no scenario {name}; `chaos list` names them");
         Exit::Usage
     })
 }
 
+/// Keeps a scenario until the program ends, or prints why it was refused.
+fn kept(scenario: Result<Scenario, Refusal>) -> Result<&'static Scenario, Exit> {
+    let scenario = scenario.map_err(|refusal| {
+        eprintln!("chaos: {refusal}");
+        Exit::Usage
+    })?;
+    Ok(Box::leak(Box::new(scenario)))
+}
+
 impl Which {
-    fn check(self) -> Result<Target, Exit> {
-        let Self { name, seed, world } = self;
+    pub(crate) fn check(&self) -> Result<Target, Exit> {
+        let file = scenario(&self.name)?;
+        let world = self.world.or(file.world).unwrap_or(EngineName::Madsim);
         Ok(Target {
-            scenario: scenario(&name)?,
-            seed,
+            scenario: kept(file.with(&self.overrides, &world.kinds()))?,
+            seed: self.seed.unwrap_or(Seed::new(file.seed.unwrap_or(1))),
             world,
         })
     }
@@ -237,6 +270,8 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
             report: report.map(|folder| (folder, tested)),
         },
         Command::ServeSoak { name } => Order::ServeSoak(scenario(&name)?),
+        Command::Shrink(shrink) => Order::Shrink(shrink),
+        Command::Coverage(cover) => Order::Coverage(cover),
         Command::Twice { which } => Order::Twice(which.check()?),
     }))
 }

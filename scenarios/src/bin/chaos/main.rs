@@ -1,6 +1,7 @@
 //! Runs scenarios: `chaos list`, `chaos run NAME`, `chaos soak NAME`, `chaos twice NAME`.
 
 mod args;
+mod explore;
 mod perform;
 mod progress;
 mod save;

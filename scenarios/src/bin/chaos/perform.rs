@@ -22,8 +22,8 @@ const KEPT: usize = 100;
 pub(crate) fn perform(order: &Order) -> Exit {
     match order {
         Order::List => {
-            for scenario in catalog::ALL {
-                say(&format!("{:<12} {}", scenario.name, scenario.story));
+            for scenario in catalog::ALL.iter() {
+                say(&format!("{:<16} {}", scenario.name, scenario.story));
             }
             Exit::Pass
         }
@@ -43,6 +43,8 @@ pub(crate) fn perform(order: &Order) -> Exit {
             report,
         } => soak::soak(soak, *processes, report.as_ref()),
         Order::ServeSoak(scenario) => worker::serve(scenario),
+        Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
+        Order::Coverage(cover) => cover.perform().unwrap_or_else(|exit| exit),
         Order::Twice(target) => twice(target),
     }
 }
@@ -111,7 +113,7 @@ fn twice(target: &Target) -> Exit {
             } = target;
             say(&format!(
                 "repeat: chaos twice {} --seed {seed} --world {world}",
-                scenario.name
+                scenario.arguments
             ));
             Exit::Harness
         }

@@ -80,7 +80,7 @@ pub(crate) fn save_soak(
     soak.at = begun.text();
     tested.clone_into(&mut soak.version);
     soak.seconds = begun.clock.elapsed().as_secs_f64();
-    let (name, seeds) = (order.scenario.name, &order.seeds);
+    let (name, seeds) = (order.scenario.arguments.as_str(), &order.seeds);
     soak.repeat = format!("chaos soak {name} --seeds {}..{}", seeds.start, seeds.end);
     for failure in soak.failures.iter_mut().take(PAGES) {
         let run = &failure.cheapest;

@@ -106,7 +106,7 @@ fn collect(order: &Soak, reports: &Receiver<(usize, RunReport)>) -> (Tally, Soak
             let options = order.scenario.options(Seed::new(report.seed));
             tally.expect(&options);
             tally.add(&report);
-            document.expect(order.scenario.name, options.strikes());
+            document.expect(&order.scenario.name, options.strikes());
             document.add(&report);
             if report.verdict == Verdict::Pass {
                 continue;

@@ -104,7 +104,7 @@ impl Worker {
 
     fn start(&self, scenario: &Scenario) -> io::Result<Pipes> {
         let mut process = Command::new(std::env::current_exe()?)
-            .args([SUBCOMMAND, scenario.name])
+            .args([SUBCOMMAND, &scenario.arguments])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;

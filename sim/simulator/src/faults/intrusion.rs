@@ -13,6 +13,8 @@ pub enum Intrusion {
     Stranger(Seed),
     /// A member that lies to other members.
     Liar(Liar),
+    /// Clients that send more to this machine than it can take.
+    Overload(HostId),
 }
 
 /// A member that lies. It joins, lies, is removed by an operator, and goes on lying.

@@ -19,4 +19,8 @@ pub enum MemberChange {
     Restart(HostId),
     /// Leadership is transferred to a member.
     Lead(HostId),
+    /// A member is stopped in order and started again at another address.
+    Move(HostId),
+    /// Two machines join at once, with one token that admits only one of them.
+    JoinTwice,
 }

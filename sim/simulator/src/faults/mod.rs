@@ -6,7 +6,7 @@
 //!
 //! `link`, `process`, `disk`, `clock`, `domain`, `slow_machine`, `intrusion`, `member` and `damage`
 //! say how each fault is done. `atlas` says which machines may lose data. `schedule` draws the
-//! faults of a run within its `options`.
+//! faults of a run within its `options`, and `variant` draws the details of one fault.
 
 mod atlas;
 mod clock;
@@ -20,8 +20,11 @@ mod options;
 mod process;
 mod schedule;
 mod slow_machine;
+mod variant;
 
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 pub use self::atlas::Atlas;
 pub use self::clock::ClockFault;
@@ -33,13 +36,14 @@ pub use self::link::{LinkFault, Shape};
 pub use self::member::MemberChange;
 pub use self::options::FaultOptions;
 pub use self::process::ProcessFault;
-pub use self::schedule::{Planned, Schedule};
+pub use self::schedule::{Planned, Schedule, Targets};
 pub use self::slow_machine::SlowMachine;
 
 use crate::world::{Outcome, World};
 
 /// The kinds of faults.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// A machine loses its power.
     Crash,
@@ -121,6 +125,14 @@ pub enum Kind {
     Stranger,
     /// A member lies.
     Liar,
+    /// A node is started again at another address.
+    Move,
+    /// Two machines join with one token that admits only one.
+    JoinTwice,
+    /// Clients send more than a node can take.
+    Overload,
+    /// A disk acknowledges syncs and makes nothing durable. No cluster survives this.
+    IgnoredSyncs,
 }
 
 impl Kind {
@@ -165,13 +177,33 @@ impl Kind {
     ];
 
     /// The kinds that are done by an operator.
-    pub const OF_OPERATORS: [Self; 5] = [
+    pub const OF_OPERATORS: [Self; 7] = [
         Self::Join,
         Self::Leave,
         Self::Remove,
         Self::Restart,
         Self::Lead,
+        Self::Move,
+        Self::JoinTwice,
     ];
+
+    /// The kinds that destroy synced data. A cluster survives them on a minority of its voters.
+    pub const DAMAGING: [Self; 5] = [
+        Self::Wipe,
+        Self::StaleImage,
+        Self::BitRot,
+        Self::LostWrites,
+        Self::MisdirectedWrites,
+    ];
+
+    /// All kinds.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let survivable = Self::SURVIVABLE.into_iter().chain(Self::RARE);
+        let harmless = survivable.chain(Self::OF_OPERATORS);
+        harmless
+            .chain(Self::DAMAGING)
+            .chain([Self::Overload, Self::IgnoredSyncs])
+    }
 
     /// The name on command lines and in reports.
     #[must_use]
@@ -217,6 +249,10 @@ impl Kind {
             Self::SlowMachine => "slow-machine",
             Self::Stranger => "stranger",
             Self::Liar => "liar",
+            Self::Move => "move",
+            Self::JoinTwice => "join-twice",
+            Self::Overload => "overload",
+            Self::IgnoredSyncs => "ignored-syncs",
         }
     }
 
@@ -262,6 +298,10 @@ impl Kind {
             Self::SlowMachine => &["polled-late"],
             Self::Stranger => &["stranger-connected"],
             Self::Liar => &["lied"],
+            Self::Move => &["address-changed"],
+            Self::JoinTwice => &["second-join-refused"],
+            Self::Overload => &["overloaded"],
+            Self::IgnoredSyncs => &["disk-ignored-sync"],
         }
     }
 }

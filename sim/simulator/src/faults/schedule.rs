@@ -2,19 +2,24 @@
 
 use std::time::Duration;
 
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, RngExt};
 
-use super::{
-    Atlas, ClockFault, Damage, DiskImpairment, DomainLoss, Fault, FaultOptions, Intrusion, Kind,
-    Liar, LinkFault, MemberChange, ProcessFault, Rot, Shape, SlowMachine, domain_of,
-};
-use crate::clock::Strobe;
-use crate::disk::{CrashMode, DiskFaults, DiskSpeed, Rate};
+use super::variant::Variant;
+use super::{Atlas, Fault, FaultOptions, Kind};
 use crate::host::HostId;
-use crate::net::Effect;
 use crate::seed::Seed;
+
+/// The latest time of the first fault. Runs are short, and a run without any fault shows nothing.
+const FIRST: Duration = Duration::from_secs(3);
+/// While no fault has struck, a pause between two faults is at most this part of the time in which
+/// they may strike.
+const HURRIED: u32 = 30;
+/// Until a fault has struck, a disturbance may last up to this many times its planned length.
+const PROLONGED: u32 = 4;
+/// How many variants of a fault are drawn. The numbers are short enough for a scenario file.
+const VARIANTS: u32 = 1_000_000;
 
 /// Draws faults one after the other. A schedule does not look at the world, so the faults of a seed
 /// do not depend on the program.
@@ -33,18 +38,57 @@ pub struct Schedule {
     first: bool,
 }
 
-/// The latest time of the first fault. Runs are short, and a run without any fault shows nothing.
-const FIRST: Duration = Duration::from_secs(3);
-
-/// A fault with its time.
+/// A fault with its time. The fault follows from kind, targets and variant ([`Schedule::fault`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
     /// The time since the fault before it.
     pub after: Duration,
+    /// The kind of the fault.
+    pub kind: Kind,
+    /// The machines that the fault is aimed at.
+    pub on: Vec<HostId>,
+    /// The number from which the remaining details follow.
+    pub variant: u32,
     /// The fault.
     pub fault: Fault,
     /// How long the fault lasts.
     pub lasts: Duration,
+}
+
+/// The machines that a kind of fault is aimed at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Targets {
+    /// The fault concerns the whole cluster.
+    None,
+    /// One machine.
+    One,
+    /// The two ends of a link.
+    Pair,
+    /// One side of a cut. All other machines are on the other side.
+    Side,
+    /// The machines in an order. Those that are not named follow by number.
+    Order,
+}
+
+impl Targets {
+    /// The targets of this kind of fault.
+    #[must_use]
+    pub const fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::CrashAll
+            | Kind::Delay
+            | Kind::LongTail
+            | Kind::Loss
+            | Kind::Narrow
+            | Kind::Join
+            | Kind::JoinTwice
+            | Kind::Stranger => Self::None,
+            Kind::Clog | Kind::Forget | Kind::Refuse | Kind::Reset | Kind::HalfOpen => Self::Pair,
+            Kind::Partition | Kind::OneWay => Self::Side,
+            Kind::Ring | Kind::Bridge => Self::Order,
+            _ => Self::One,
+        }
+    }
 }
 
 impl Schedule {
@@ -68,245 +112,79 @@ impl Schedule {
         }
     }
 
+    /// The next fault of a disturbance of this `length`, and when it is due. Times count from the
+    /// beginning of the disturbance. Returns `None` when the disturbance is over.
+    ///
+    /// A fault may strike nothing. For example, a ring of three machines cuts no link, and there
+    /// may be no connection to reset. If none has struck in two thirds of the time, the pauses
+    /// become short, and the disturbance may last [`PROLONGED`] times as long.
+    pub fn next_due(
+        &mut self,
+        now: Duration,
+        length: Duration,
+        has_struck: bool,
+    ) -> Option<(Duration, Planned)> {
+        let planned = self.next()?;
+        let (mut due, mut end) = (now + planned.after, length);
+        if !has_struck {
+            let hurried = now + whole_millis(length / HURRIED);
+            due = due.min(hurried.max(whole_millis(length * 2 / 3)));
+            end = length * PROLONGED;
+        }
+        (due < end).then_some((due, planned))
+    }
+
+    /// Draws the targets of a fault. Returns `None` if the atlas allows it on no machine.
+    pub fn targets(&mut self, kind: Kind) -> Option<Vec<HostId>> {
+        if Kind::DAMAGING.contains(&kind) {
+            let victims: Vec<HostId> = self.atlas.damageable().collect();
+            return victims.choose(&mut self.rng).map(|victim| vec![*victim]);
+        }
+        let mut nodes = self.nodes.clone();
+        nodes.shuffle(&mut self.rng);
+        let count = match Targets::of(kind) {
+            Targets::None => 0,
+            Targets::One => 1,
+            Targets::Pair => 2,
+            Targets::Side => self.rng.random_range(1..nodes.len().max(2)),
+            Targets::Order => nodes.len(),
+        };
+        nodes.truncate(count);
+        Some(nodes)
+    }
+
+    /// Draws a variant.
+    pub fn variant(&mut self) -> u32 {
+        self.rng.random_range(0..VARIANTS)
+    }
+
+    /// The fault of this kind on these machines. The same `variant` gives the same details.
+    ///
+    /// # Panics
+    /// When the kind needs a target and `on` is empty.
+    #[must_use]
+    pub fn fault(&self, kind: Kind, on: &[HostId], variant: u32) -> Fault {
+        let details = Variant {
+            number: variant,
+            rng: Seed::new(variant.into()).labelled("variant").rng(),
+            on,
+            machines: &self.nodes,
+            domains: self.domains,
+            drift_per_million: self.drift_per_million,
+        };
+        details.fault(kind)
+    }
+
     /// A random time with this mean. Most are shorter, and a few are much longer.
     fn time(&mut self, mean: Duration) -> Duration {
         let uniform: f64 = self.rng.random_range(0.001..1.0);
-        mean.mul_f64(-uniform.ln())
+        whole_millis(mean.mul_f64(-uniform.ln()))
     }
+}
 
-    fn node(&mut self) -> HostId {
-        *self
-            .nodes
-            .choose(&mut self.rng)
-            .expect("a cluster has nodes")
-    }
-
-    /// A node whose data may be damaged, if there is one.
-    fn victim(&mut self) -> Option<HostId> {
-        let victims: Vec<HostId> = self.atlas.damageable().collect();
-        victims.choose(&mut self.rng).copied()
-    }
-
-    /// Two different nodes, or the same one twice if there is only one.
-    fn pair(&mut self) -> (HostId, HostId) {
-        let mut nodes = self.shuffled();
-        let first = nodes.pop().expect("a cluster has nodes");
-        (first, nodes.pop().unwrap_or(first))
-    }
-
-    fn shuffled(&mut self) -> Vec<HostId> {
-        let mut nodes = self.nodes.clone();
-        nodes.shuffle(&mut self.rng);
-        nodes
-    }
-
-    /// The nodes in two groups. Neither is empty if there are two nodes.
-    fn halves(&mut self) -> (Vec<HostId>, Vec<HostId>) {
-        let mut one = self.shuffled();
-        let cut = self.rng.random_range(1..one.len().max(2));
-        let other = one.split_off(cut.min(one.len()));
-        (one, other)
-    }
-
-    fn effect(&mut self, kind: Kind) -> Effect {
-        let millis = |range: std::ops::Range<u64>, rng: &mut SmallRng| {
-            Duration::from_millis(rng.random_range(range))
-        };
-        match kind {
-            Kind::Delay => {
-                let least = millis(1..100, &mut self.rng);
-                Effect::Delay {
-                    least,
-                    most: least + millis(1..200, &mut self.rng),
-                }
-            }
-            Kind::LongTail => Effect::LongTail {
-                rate: Rate::per_million(self.rng.random_range(1000..50_000)),
-                delay: millis(100..2000, &mut self.rng),
-            },
-            Kind::Loss => Effect::Loss {
-                rate: Rate::per_million(self.rng.random_range(1000..250_000)),
-            },
-            Kind::Narrow => Effect::Bandwidth {
-                bytes_per_second: self.rng.random_range(20_000..2_000_000),
-            },
-            Kind::Forget => Effect::Forget,
-            Kind::Refuse => Effect::Refuse,
-            _ => Effect::Block,
-        }
-    }
-
-    /// A fault of this kind, or `None` if the atlas allows it on no machine.
-    fn draw(&mut self, kind: Kind) -> Option<Fault> {
-        let damage = match kind {
-            Kind::Wipe => Damage::Wiped(self.victim()?),
-            Kind::StaleImage => Damage::Stale(self.victim()?),
-            Kind::BitRot => Damage::Rotten(self.victim()?, self.rot()),
-            Kind::LostWrites => Damage::Lost(self.victim()?, self.often()),
-            Kind::MisdirectedWrites => Damage::Misdirected(self.victim()?, self.often()),
-            kind => return Some(self.survivable(kind)),
-        };
-        Some(Fault::Damage(damage))
-    }
-
-    /// Between one and 32 bits of a file.
-    fn rot(&mut self) -> Rot {
-        Rot {
-            file: self.rng.random_range(0..1_000_000),
-            bits: 1 << self.rng.random_range(0..6),
-        }
-    }
-
-    /// Between one write in a hundred and one in three.
-    fn often(&mut self) -> Rate {
-        Rate::per_million(10_000 << self.rng.random_range(0..6))
-    }
-
-    /// All machines of one failure domain, without power or cut off.
-    fn domain_loss(&mut self, mode: CrashMode) -> DomainLoss {
-        let lost = domain_of(self.node(), self.domains);
-        let nodes = self.nodes.iter().copied();
-        let (hosts, others) = nodes.partition(|host| domain_of(*host, self.domains) == lost);
-        if self.rng.random_bool(0.5) {
-            DomainLoss::Dark(hosts, mode)
-        } else {
-            DomainLoss::CutOff(hosts, others)
-        }
-    }
-
-    fn slow_machine(&mut self) -> SlowMachine {
-        let host = self.node();
-        let mut millis =
-            |range: std::ops::Range<u64>| Duration::from_millis(self.rng.random_range(range));
-        let (polls, sync, least) = (millis(1..30), millis(5..80), millis(1..15));
-        SlowMachine {
-            host,
-            polls,
-            disk: DiskSpeed::syncing_in(sync),
-            delay: (least, least + millis(1..20)),
-            bytes_per_second: self.rng.random_range(50_000..1_000_000),
-        }
-    }
-
-    fn liar(&mut self) -> Liar {
-        let unknown_to = self.node();
-        Liar {
-            is_worker: self.rng.random_bool(0.5),
-            unknown_to: self.rng.random_bool(0.5).then_some(unknown_to),
-            seed: Seed::new(self.rng.next_u64()),
-        }
-    }
-
-    fn survivable(&mut self, kind: Kind) -> Fault {
-        let mode = CrashMode::random(&mut self.rng);
-        match kind {
-            Kind::Crash => Fault::Process(ProcessFault::Crash(vec![self.node()], mode)),
-            Kind::CrashAll => Fault::Process(ProcessFault::Crash(self.nodes.clone(), mode)),
-            Kind::CrashAtWrite => Fault::Process(ProcessFault::CrashAtWrite(
-                self.node(),
-                self.rng.random_range(0..80),
-            )),
-            Kind::Kill => Fault::Process(ProcessFault::Kill(self.node())),
-            Kind::Pause => Fault::Process(ProcessFault::Pause(self.node())),
-            Kind::Partition => {
-                let (one, other) = self.halves();
-                Fault::Link(LinkFault::Cut(Shape::Groups(vec![one, other])))
-            }
-            Kind::OneWay => {
-                let (from, to) = self.halves();
-                Fault::Link(LinkFault::Cut(Shape::OneWay(from, to)))
-            }
-            Kind::Ring => Fault::Link(LinkFault::Cut(Shape::Ring(self.shuffled()))),
-            Kind::Bridge => Fault::Link(LinkFault::Cut(Shape::Bridge(self.shuffled()))),
-            Kind::Delay | Kind::LongTail | Kind::Loss | Kind::Narrow => {
-                Fault::Link(LinkFault::Everywhere(self.effect(kind)))
-            }
-            Kind::Clog | Kind::Forget | Kind::Refuse => {
-                let (one, other) = self.pair();
-                Fault::Link(LinkFault::Between(one, other, self.effect(kind)))
-            }
-            Kind::Reset => {
-                let (one, other) = self.pair();
-                Fault::Link(LinkFault::Reset(one, other))
-            }
-            Kind::HalfOpen => {
-                let (one, other) = self.pair();
-                Fault::Link(LinkFault::HalfOpen(one, other))
-            }
-            Kind::SlowDisk => {
-                let sync = Duration::from_millis(self.rng.random_range(10..150));
-                Fault::Disk(DiskImpairment::Slow(
-                    self.node(),
-                    DiskSpeed::syncing_in(sync),
-                ))
-            }
-            Kind::StalledDisk => Fault::Disk(DiskImpairment::Stalled(self.node())),
-            Kind::FullDisk => Fault::Disk(DiskImpairment::Full(
-                self.node(),
-                self.rng.random_range(0..100_000),
-            )),
-            Kind::DiskErrors => {
-                let rate = Rate::per_million(self.rng.random_range(1000..200_000));
-                let none = DiskFaults::none();
-                let kinds = [
-                    DiskFaults {
-                        read_error: rate,
-                        ..none
-                    },
-                    DiskFaults {
-                        write_error: rate,
-                        ..none
-                    },
-                    DiskFaults {
-                        sync_error: rate,
-                        ..none
-                    },
-                ];
-                let faults = *kinds.choose(&mut self.rng).expect("there are three");
-                Fault::Disk(DiskImpairment::Errors(self.node(), faults))
-            }
-            Kind::Drift => {
-                let drift = self.drift_per_million;
-                Fault::Clock(ClockFault::Drift(
-                    self.node(),
-                    self.rng.random_range(-drift..=drift),
-                ))
-            }
-            Kind::Jump => {
-                let by = Duration::from_millis(self.rng.random_range(10..20_000));
-                Fault::Clock(ClockFault::Jump(self.node(), by))
-            }
-            Kind::DomainLoss => Fault::Domain(self.domain_loss(mode)),
-            Kind::SlowMachine => Fault::Slow(self.slow_machine()),
-            Kind::Stranger => {
-                let seed = Seed::new(self.rng.next_u64());
-                Fault::Intrusion(Intrusion::Stranger(seed))
-            }
-            Kind::Liar => Fault::Intrusion(Intrusion::Liar(self.liar())),
-            Kind::Join => Fault::Member(MemberChange::Join),
-            Kind::Leave => Fault::Member(MemberChange::Leave(self.node())),
-            Kind::Remove => Fault::Member(MemberChange::Remove(self.node())),
-            Kind::Restart => Fault::Member(MemberChange::Restart(self.node())),
-            Kind::Lead => Fault::Member(MemberChange::Lead(self.node())),
-            Kind::WallBump => Fault::Clock(ClockFault::Bump(
-                self.node(),
-                self.rng.random_range(-7_200_000..7_200_000),
-            )),
-            Kind::Wipe
-            | Kind::StaleImage
-            | Kind::BitRot
-            | Kind::LostWrites
-            | Kind::MisdirectedWrites => unreachable!("they ask the atlas"),
-            Kind::WallStrobe => {
-                let period = Duration::from_millis(self.rng.random_range(10..2000));
-                let strobe = Strobe {
-                    period,
-                    millis: self.rng.random_range(-60_000..60_000),
-                };
-                Fault::Clock(ClockFault::Strobe(self.node(), strobe))
-            }
-        }
-    }
+/// Rounds a time up to the next millisecond, so that a scenario file can state it exactly.
+fn whole_millis(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), 0) + Duration::from_millis(u64::from(time.subsec_millis()) + 1)
 }
 
 impl Iterator for Schedule {
@@ -321,9 +199,13 @@ impl Iterator for Schedule {
         if std::mem::take(&mut self.first) {
             after = after.min(FIRST);
         }
+        let (on, variant) = (self.targets(kind)?, self.variant());
         Some(Planned {
             after,
-            fault: self.draw(kind)?,
+            kind,
+            fault: self.fault(kind, &on, variant),
+            on,
+            variant,
             lasts,
         })
     }
@@ -366,20 +248,12 @@ mod tests {
                 faults: vec![(kind, 1)],
                 ..options.clone()
             };
-            let mut drawn = Schedule::new(&only, &nodes, Seed::new(1));
-            let drawn = drawn.next().expect("a kind is drawn").fault;
-            let of_kind = |planned: &Planned| shape(&planned.fault) == shape(&drawn);
+            let mut schedule = Schedule::new(&only, &nodes, Seed::new(1));
+            let drawn = schedule.next().expect("a kind is drawn");
+            assert_eq!(drawn.fault, schedule.fault(kind, &drawn.on, drawn.variant));
+            let of_kind = |planned: &Planned| planned.kind == kind;
             assert!(plan(1).iter().any(of_kind), "{}", kind.name());
         }
-    }
-
-    /// The kind of a fault, without targets and numbers.
-    fn shape(fault: &Fault) -> String {
-        let text = format!("{fault:?}");
-        let words = text.split(|letter: char| !letter.is_alphabetic());
-        let targets = ["HostId", "n", "s", "ms", "µs", ""];
-        let named = words.filter(|word| !targets.contains(word)).take(4);
-        named.collect::<Vec<_>>().join(" ")
     }
 
     #[test]

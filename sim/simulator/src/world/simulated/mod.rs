@@ -6,7 +6,6 @@ mod actions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -82,7 +81,6 @@ pub struct SimulatedWorld<E: Engine, O: Observer = ()> {
     restarts: BTreeMap<HostId, Duration>,
     /// Machines whose disks may hold something else than they should.
     suspect: BTreeSet<HostId>,
-    absences: Vec<Absence>,
     crash_modes: rand::rngs::SmallRng,
 }
 
@@ -161,7 +159,6 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             fired: BTreeMap::new(),
             restarts: BTreeMap::new(),
             suspect: BTreeSet::new(),
-            absences: Vec::new(),
             crash_modes: seed.labelled("crash modes").rng(),
         }
     }
@@ -319,19 +316,6 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         &self.suspect
     }
 
-    /// The absences that no schedule has drawn: power cuts at fault points, and those passed to
-    /// [`note_absence`](Self::note_absence). Together they may cost a cluster its quorum.
-    #[must_use]
-    pub fn absences(&self) -> &[Absence] {
-        &self.absences
-    }
-
-    /// Notes that a machine is away from now on, for `time`.
-    pub fn note_absence(&mut self, host: HostId, time: Duration) {
-        let during = self.now()..self.now() + time;
-        self.absences.push(Absence { host, during });
-    }
-
     /// Turns the fault points on or off.
     pub fn set_buggify(&mut self, on: bool) {
         let run = on.then(|| self.seed.labelled("buggify"));
@@ -443,9 +427,6 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             self.count(Place::Host(host), "power-lost", String::new());
             self.drop_process(host);
             let of_point = self.machine(host).points().take_dark();
-            if let Some(time) = of_point {
-                self.note_absence(host, time);
-            }
             if let Some(delay) = self.restarts.remove(&host).or(of_point) {
                 self.later(delay, Later::Start(host));
             }
@@ -466,15 +447,6 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             self.scheduler.stop(host);
         }
     }
-}
-
-/// A time in which the other machines cannot reach a machine.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Absence {
-    /// The machine.
-    pub host: HostId,
-    /// When it begins and ends.
-    pub during: Range<Duration>,
 }
 
 /// The future result of a task on a machine.

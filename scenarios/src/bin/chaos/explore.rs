@@ -1,0 +1,113 @@
+//! The commands that perform many runs in this process: `chaos shrink` and `chaos coverage`.
+
+use std::io::Write;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_reports::{Exit, Verdict};
+use quorate_scenarios::coverage::Coverage;
+use quorate_scenarios::scenario::parse_duration;
+use quorate_scenarios::shrink::shrink;
+use quorate_scenarios::{EngineName, Scenario, catalog};
+use quorate_sim::seed::Seed;
+use quorate_sim::trace::Keep;
+
+use crate::args::{Target, Which, scenario, seeds};
+use crate::perform::{attempt, save, say};
+
+/// The arguments of `chaos shrink`.
+#[derive(Args, Debug)]
+pub(crate) struct Shrink {
+    #[command(flatten)]
+    which: Which,
+    /// The file for the small scenario [default: NAME-SEED.toml]
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// The time after which the search begins no further run.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    within: Duration,
+}
+
+impl Shrink {
+    pub(crate) fn perform(&self) -> Result<Exit, Exit> {
+        let Target {
+            scenario,
+            seed,
+            world,
+        } = self.which.check()?;
+        let Some(shrunk) = shrink(scenario, seed, world, self.within) else {
+            eprintln!("chaos: the run does not fail, so there is nothing to shrink");
+            return Err(Exit::Unknown);
+        };
+        let usual = || PathBuf::from(format!("{}-{seed}.toml", scenario.name));
+        let path = self.to.clone().unwrap_or_else(usual);
+        let saved = save(Some(&path), |mut file| {
+            file.write_all(shrunk.scenario.to_toml().as_bytes())?;
+            file.flush()
+        });
+        if let Err(reason) = saved {
+            eprintln!("chaos: {reason}");
+            return Err(Exit::Harness);
+        }
+        say(&format!(
+            "shrunk in {} runs: faults={} operations={}\nverdict: fail: {}\nrepeat: chaos run {}",
+            shrunk.runs,
+            shrunk.faults,
+            shrunk.operations,
+            shrunk.report.reason,
+            path.display()
+        ));
+        Ok(Exit::Pass)
+    }
+}
+
+/// The arguments of `chaos coverage`.
+#[derive(Args, Debug)]
+pub(crate) struct Cover {
+    /// Names from `chaos list`, or scenario files [default: the whole catalogue]
+    #[arg(value_name = "SCENARIO")]
+    names: Vec<String>,
+    /// The first seed, and the one after the last. Odd seeds run on madsim, even ones on turmoil.
+    #[arg(long, value_name = "FROM..TO", default_value = "1..101", value_parser = seeds)]
+    seeds: Range<u64>,
+}
+
+impl Cover {
+    pub(crate) fn perform(&self) -> Result<Exit, Exit> {
+        let named = self.names.iter().map(|name| scenario(name));
+        let mut scenarios: Vec<&Scenario> = named.collect::<Result<_, _>>()?;
+        if scenarios.is_empty() {
+            scenarios.extend(catalog::ALL.iter());
+        }
+        let (mut coverage, mut has_failed) = (Coverage::of(&scenarios), false);
+        for scenario in scenarios {
+            for number in self.seeds.clone() {
+                let target = Target {
+                    scenario,
+                    seed: Seed::new(number),
+                    world: if number % 2 == 1 {
+                        EngineName::Madsim
+                    } else {
+                        EngineName::Turmoil
+                    },
+                };
+                let run = attempt(&target, Keep::Last(1)).ok_or(Exit::Harness)?;
+                let report = &run.report;
+                if report.verdict != Verdict::Pass {
+                    eprintln!("{}: {}: {}", report.verdict, report.repeat, report.reason);
+                }
+                has_failed |= report.verdict == Verdict::Fail;
+                coverage.add(scenario, &run);
+            }
+        }
+        say(&coverage.to_string());
+        let verdict = match coverage.unreached().next() {
+            _ if has_failed => Verdict::Fail,
+            Some(_) => Verdict::Unknown,
+            None => Verdict::Pass,
+        };
+        Ok(verdict.into())
+    }
+}

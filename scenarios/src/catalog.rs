@@ -1,0 +1,95 @@
+//! The built-in scenarios: the files of the folder `catalog`, by name.
+
+use std::sync::LazyLock;
+
+use quorate_sim::faults::Kind;
+
+use crate::scenario::Scenario;
+
+/// Embeds and parses scenario files.
+macro_rules! files {
+    ($($name:literal),* $(,)?) => {
+        LazyLock::new(|| {
+            vec![$(parse($name, include_str!(concat!("../catalog/", $name, ".toml")))),*]
+        })
+    };
+}
+
+/// All scenarios that have to pass, from simple to complex.
+pub static ALL: LazyLock<Vec<Scenario>> = files![
+    "smoke",
+    "partitions",
+    "flapping",
+    "long-partitions",
+    "watches",
+    "leases",
+    "locks",
+    "crash",
+    "every-write",
+    "lagging",
+    "roles",
+    "leave-under-load",
+    "one-line",
+    "addresses",
+    "restarts",
+    "leaders",
+    "damage",
+    "rot",
+    "amnesia",
+    "recovery",
+    "restore",
+    "domains",
+    "slow",
+    "overload",
+    "intruders",
+    "swarm",
+    "list_append",
+    "bank",
+    "watches_swarm",
+    "leases_swarm",
+    "locks_swarm",
+];
+
+/// Scenarios that never pass. They show what that looks like, and are not listed.
+pub static HIDDEN: LazyLock<Vec<Scenario>> = files!["lying-disks", "nothing-fires"];
+
+/// The scenario of this name.
+#[must_use]
+pub fn find(name: &str) -> Option<&'static Scenario> {
+    let mut all = ALL.iter().chain(HIDDEN.iter());
+    all.find(|scenario| scenario.name == name)
+}
+
+fn parse(name: &str, text: &str) -> Scenario {
+    let parsed = Scenario::parse(name, text, &Vec::from_iter(Kind::all()));
+    parsed.unwrap_or_else(|refusal| panic!("a built-in scenario is invalid: {refusal}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_sim::seed::Seed;
+
+    use super::*;
+
+    #[test]
+    fn every_file_of_the_folder_is_built_in_once() {
+        #[expect(clippy::disallowed_methods, reason = "a test that reads real files")]
+        let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/catalog")).unwrap();
+        let mut files =
+            Vec::from_iter(folder.map(|file| file.unwrap().file_name().into_string().unwrap()));
+        let all = ALL.iter().chain(HIDDEN.iter());
+        let mut names = Vec::from_iter(all.map(|scenario| format!("{}.toml", scenario.name)));
+        files.sort();
+        names.sort();
+        assert_eq!(names, files);
+        assert!(find("peace").is_none());
+    }
+
+    #[test]
+    fn options_have_the_faults_that_are_asked_for_and_no_other() {
+        let faults = |name, seed| find(name).unwrap().options(Seed::new(seed)).faults;
+        assert_eq!(faults("smoke", 1), []);
+        assert_eq!(faults("crash", 1).len(), 3);
+        assert_ne!(faults("swarm", 1), faults("swarm", 2));
+    }
+}

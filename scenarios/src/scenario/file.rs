@@ -1,0 +1,328 @@
+//! Reads, checks and writes scenario files.
+
+use std::fmt::{self, Debug};
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_sim::faults::{Kind, Targets};
+use toml::de::{DeTable, DeValue};
+
+use super::{Listed, Scenario, Target};
+
+/// The most machines of a cluster, with those in reserve.
+const MOST_MACHINES: u16 = 12;
+/// The shortest time that a file can state.
+const MILLISECOND: Duration = Duration::from_millis(1);
+/// The longest phase of a run.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Why a scenario is not accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The file or the command line that describes the scenario.
+    pub source: String,
+    /// The line of the file, from 1.
+    pub line: Option<usize>,
+    /// What is wrong, and what is allowed.
+    pub reason: String,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "{}:{line}: {}", self.source, self.reason),
+            None => write!(f, "{}: {}", self.source, self.reason),
+        }
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+/// A value that is not allowed.
+pub(crate) struct Wrong {
+    /// The path of the value, such as `cluster.nodes` or `fault.0.at`.
+    key: String,
+    reason: String,
+}
+
+impl fmt::Display for Wrong {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.key.rsplit('.').next().unwrap_or_default();
+        write!(f, "`{name}` {}", self.reason)
+    }
+}
+
+impl Scenario {
+    /// Reads a scenario file, for a world that has these kinds of faults.
+    ///
+    /// # Errors
+    /// When the file cannot be read, and as [`Scenario::parse`].
+    pub fn read(path: &Path, kinds: &[Kind]) -> Result<Self, Refusal> {
+        let source = path.display().to_string();
+        #[expect(clippy::disallowed_methods, reason = "a real file, read before a run")]
+        match std::fs::read_to_string(path) {
+            Ok(text) => Self::parse(&source, &text, kinds),
+            Err(error) => Err(Refusal {
+                source,
+                line: None,
+                reason: error.to_string(),
+            }),
+        }
+    }
+
+    /// Parses the text of a scenario file, for a world that has these kinds of faults. `source` is
+    /// the name or the path by which `chaos run` finds the text.
+    ///
+    /// # Errors
+    /// With the first unknown key, fault that the world lacks, or impossible value.
+    pub fn parse(source: &str, text: &str, kinds: &[Kind]) -> Result<Self, Refusal> {
+        let refusal = |offset: Option<usize>, reason: String| Refusal {
+            source: source.to_owned(),
+            line: offset.map(|offset| {
+                1 + text
+                    .bytes()
+                    .take(offset)
+                    .filter(|byte| *byte == b'\n')
+                    .count()
+            }),
+            reason,
+        };
+        let mut scenario: Self = toml::from_str(text).map_err(|error| {
+            let offset = error.span().map(|span| span.start);
+            refusal(offset, error.message().to_owned())
+        })?;
+        let checked = scenario.check(kinds);
+        checked.map_err(|wrong| refusal(offset_of(&wrong.key, text), wrong.to_string()))?;
+        let stem = Path::new(source).file_stem().unwrap_or_default();
+        scenario.name = stem.to_string_lossy().into_owned();
+        scenario.arguments = source.to_owned();
+        Ok(scenario)
+    }
+
+    /// The text of a file that [`Scenario::parse`] reads as this scenario.
+    ///
+    /// # Panics
+    /// Never: TOML can hold every value of a scenario.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        toml::to_string(self).expect("a scenario is a table of plain values")
+    }
+
+    /// Checks the values that types alone do not restrict.
+    pub(crate) fn check(&self, kinds: &[Kind]) -> Result<(), Wrong> {
+        let (cluster, time, faults) = (&self.cluster, &self.time, &self.faults);
+        // A swarm draws up to five nodes and two more machines, and at least three nodes.
+        let (nodes, reserve) = if faults.swarm { (5, 2) } else { (3, 0) };
+        let nodes = cluster.nodes.unwrap_or(nodes);
+        within("cluster.nodes", nodes, 1..=MOST_MACHINES - reserve)?;
+        let reserve = cluster.reserve.unwrap_or(0);
+        within("cluster.reserve", reserve, 0..=MOST_MACHINES - nodes)?;
+        let machines = cluster.nodes.unwrap_or(3) + reserve;
+        within(
+            "cluster.domains",
+            cluster.domains.unwrap_or(0),
+            0..=MOST_MACHINES,
+        )?;
+        let snapshot_every = cluster.snapshot_every.unwrap_or(1);
+        within("cluster.snapshot-every", snapshot_every, 1..=1_000_000)?;
+        within("cluster.keep", cluster.keep.unwrap_or(0), 0..=1_000_000)?;
+        within("time.faults", time.faults, Duration::ZERO..=DAY)?;
+        within("time.calm", time.calm, Duration::ZERO..=DAY)?;
+        within("time.converge", time.converge, MILLISECOND..=DAY)?;
+        within("time.progress", time.progress, Duration::from_secs(1)..=DAY)?;
+        within("workload.clients", self.workload.clients, 1..=1_000)?;
+        within("workload.registers", self.workload.registers, 1..=100_000)?;
+        within("workload.pause", self.workload.pause, MILLISECOND..=DAY)?;
+        if self.workload.watched && self.workload.usage().requests.is_none() {
+            return Err(wrong(
+                "workload.watched",
+                "is not allowed in the kind api, which has its own watchers",
+            ));
+        }
+        within("faults.every", faults.every, MILLISECOND..=DAY)?;
+        within("faults.lasts", faults.lasts, MILLISECOND..=DAY)?;
+        within("faults.drift", faults.drift.unwrap_or(0), 0..=500_000)?;
+        if faults.swarm && !faults.draw.is_empty() {
+            return Err(wrong(
+                "faults.draw",
+                "is not allowed in a swarm, which draws the kinds",
+            ));
+        }
+        for kind in &faults.draw {
+            offered("faults.draw", *kind, kinds)?;
+        }
+        let in_swarm = |kind: &Kind| *kind != Kind::IgnoredSyncs && !faults.except.contains(kind);
+        for kind in Kind::all().filter(|kind| faults.swarm && in_swarm(kind)) {
+            offered("faults.swarm", kind, kinds)?;
+        }
+        for (index, listed) in self.listed.iter().enumerate() {
+            let key = |name| format!("fault.{index}.{name}");
+            offered(&key("kind"), listed.kind, kinds)?;
+            within(&key("at"), listed.at, Duration::ZERO..=time.faults)?;
+            within(&key("lasts"), listed.lasts, Duration::ZERO..=DAY)?;
+            within(&key("every"), listed.every, MILLISECOND..=DAY)?;
+            let fit = (time.faults - listed.at).as_millis() / listed.every.as_millis() + 1;
+            within(&key("times"), listed.times.into(), 1..=fit.min(100_000))?;
+            check_targets(&key("on"), listed, machines)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_targets(key: &str, listed: &Listed, machines: u16) -> Result<(), Wrong> {
+    for target in &listed.on {
+        if let Target::Machine(host) = target
+            && host.number() > machines
+        {
+            return Err(wrong(
+                key,
+                format!("names {host}; the machines are n1 to n{machines}"),
+            ));
+        }
+    }
+    let (name, named) = (listed.kind.name(), listed.on.len());
+    match Targets::of(listed.kind) {
+        Targets::None if named > 0 => {
+            Err(wrong(key, format!("is not allowed: {name} has no target")))
+        }
+        Targets::Pair if (named != 0 && named != 2) || listed.on.contains(&Target::All) => {
+            Err(wrong(
+                key,
+                format!("has to name two machines: {name} strikes a link"),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn offered(key: &str, kind: Kind, kinds: &[Kind]) -> Result<(), Wrong> {
+    if kinds.contains(&kind) {
+        return Ok(());
+    }
+    let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
+    let (name, names) = (kind.name(), names.join(", "));
+    Err(wrong(
+        key,
+        format!("asks for {name}, which this world lacks; it has {names}"),
+    ))
+}
+
+fn within<T: Copy + PartialOrd + Debug>(
+    key: &str,
+    value: T,
+    allowed: RangeInclusive<T>,
+) -> Result<(), Wrong> {
+    if allowed.contains(&value) {
+        return Ok(());
+    }
+    let (least, most) = allowed.into_inner();
+    Err(wrong(
+        key,
+        format!("is {value:?}; allowed are {least:?} to {most:?}"),
+    ))
+}
+
+fn wrong(key: &str, reason: impl Into<String>) -> Wrong {
+    Wrong {
+        key: key.to_owned(),
+        reason: reason.into(),
+    }
+}
+
+/// Where the value of a key begins in a file, or else the innermost table around it.
+fn offset_of(key: &str, text: &str) -> Option<usize> {
+    let root = DeValue::Table(DeTable::parse(text).ok()?.into_inner());
+    let (mut value, mut offset) = (&root, None);
+    for part in key.split('.') {
+        let inner = match part.parse::<usize>() {
+            Ok(index) => value.get(index),
+            Err(_) => value.get(part),
+        };
+        let Some(inner) = inner else { break };
+        (value, offset) = (inner.get_ref(), Some(inner.span().start));
+    }
+    offset
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bad_file_is_refused_with_its_line_and_what_is_allowed() {
+        let fault = "[[fault]]\nat = '1s'\nkind = 'kill'\n";
+        let table = [
+            (
+                "[cluster]\nnodez = 3",
+                "3: unknown field `nodez`, expected one of `nodes`, ",
+            ),
+            (
+                "[cluster]\n\nnodes = 0",
+                "4: `nodes` is 0; allowed are 1 to 12",
+            ),
+            (
+                "[cluster]\nreserve = 10",
+                "3: `reserve` is 10; allowed are 0 to 9",
+            ),
+            (
+                "[time]\ncalm = '1.5s'",
+                "3: \"1.5s\" is no duration; write a whole number",
+            ),
+            (
+                "[faults]\ndraw = ['flood-of-frogs']",
+                "3: unknown variant `flood-of-frogs`, expected one of `crash`, ",
+            ),
+            (
+                "[faults]\ndraw = ['wipe']",
+                "3: `draw` asks for wipe, which this world lacks; it has kill, clog",
+            ),
+            (
+                "[faults]\nswarm = true",
+                "3: `swarm` asks for crash, which this world lacks",
+            ),
+            (
+                &format!("{fault}{fault}on = ['n4']"),
+                "8: `on` names n4; the machines are n1 to n3",
+            ),
+            (
+                &format!("{fault}on = ['boss']"),
+                "5: \"boss\" is no target; write leader, ",
+            ),
+            (
+                &format!("{fault}times = 7"),
+                "5: `times` is 7; allowed are 1 to 6",
+            ),
+            (
+                "[[fault]]\nat = '1m'\nkind = 'kill'",
+                "3: `at` is 60s; allowed are 0ns to 12s",
+            ),
+            (
+                "[[fault]]\nat = '1s'\nkind = 'clog'\non = ['n1']",
+                "5: `on` has to name two machines",
+            ),
+        ];
+        for (text, expected) in table {
+            let text = format!("story = 'bad'\n{text}");
+            let refusal = Scenario::parse("bad.toml", &text, &[Kind::Kill, Kind::Clog]);
+            let refusal = refusal.unwrap_err().to_string();
+            assert!(
+                refusal.starts_with(&format!("bad.toml:{expected}")),
+                "{refusal}"
+            );
+        }
+    }
+
+    #[test]
+    fn written_scenario_is_read_as_the_same() {
+        let kinds = Vec::from_iter(Kind::all());
+        for scenario in crate::catalog::ALL.iter() {
+            let scenario = Scenario {
+                seed: Some(u64::MAX),
+                ..scenario.clone()
+            };
+            let read = Scenario::parse(&scenario.name, &scenario.to_toml(), &kinds);
+            assert_eq!(read, Ok(scenario));
+        }
+    }
+}

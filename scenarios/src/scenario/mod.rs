@@ -1,0 +1,289 @@
+//! A scenario as data: the content of a TOML file.
+//!
+//! `faults.rs` has the drawn and the listed faults. `file.rs` reads, checks and writes a file.
+//! `overrides.rs` has what a command line may change, and `time.rs` the form of durations.
+
+mod faults;
+mod file;
+mod overrides;
+mod time;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_sim::cluster::Disaster;
+use quorate_sim::faults::Kind;
+use quorate_sim::options::Options;
+use quorate_sim::seed::Seed;
+use serde::{Deserialize, Serialize};
+
+pub use self::faults::{Faults, Listed, Target};
+pub use self::file::Refusal;
+pub use self::overrides::Overrides;
+pub use self::time::parse_duration;
+
+use crate::engine::EngineName;
+use crate::usage::Usage;
+
+/// A cluster with its clients, faults and expectation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Scenario {
+    /// The name in reports: that of the file, without its extension.
+    #[serde(skip)]
+    pub name: String,
+    /// The arguments with which `chaos run` finds this scenario: a name or a path, and overrides.
+    #[serde(skip)]
+    pub arguments: String,
+    /// The property that the scenario shows, in one sentence.
+    pub story: String,
+    /// The scenario's share of the time of a soak.
+    #[serde(default = "one", skip_serializing_if = "is_one")]
+    pub weight: u32,
+    /// The planted bug that is switched on, without `bug/`.
+    pub bug: Option<String>,
+    /// The seed of a run, unless the command line names one.
+    pub seed: Option<u64>,
+    /// The world of a run, unless the command line names one.
+    pub world: Option<EngineName>,
+    /// What the cluster has to do in the end.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub expect: Expect,
+    /// A disaster that strikes after the cluster has converged and the clients have ended.
+    pub disaster: Option<Disaster>,
+    /// Names of counts. Faults go on until one of them is above zero, and a run without any shows
+    /// nothing. Without marks, any of the scenario's faults will do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<String>,
+    /// Names of counts that many runs together have to raise. `chaos coverage` checks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reaches: Vec<String>,
+    /// The least values of counts in every run. A run below one of them shows nothing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs: BTreeMap<String, u64>,
+    /// The machines.
+    #[serde(default)]
+    pub cluster: Machines,
+    /// The lengths of the phases.
+    #[serde(default)]
+    pub time: Times,
+    /// What the clients do.
+    #[serde(default)]
+    pub workload: Workload,
+    /// The faults that the seed draws.
+    #[serde(default)]
+    pub faults: Faults,
+    /// The faults that strike at stated times.
+    #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
+    pub listed: Vec<Listed>,
+}
+
+/// What a cluster has to do after the faults.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Expect {
+    /// The cluster is healed, converges and serves.
+    #[default]
+    Convergence,
+    /// The faults destroy more than a cluster can survive, and nobody repairs it. It has to refuse
+    /// every request.
+    Refusal,
+}
+
+/// The machines of a cluster, and the settings of their nodes. The seed draws the speeds of disks
+/// and links in any case.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Machines {
+    /// How many nodes there are. The default is 3; a swarm draws it.
+    pub nodes: Option<u16>,
+    /// How many more machines there are, which may join. The default is 0; a swarm draws it.
+    pub reserve: Option<u16>,
+    /// Over how many failure domains the machines are spread. The default is 0; a swarm draws it.
+    pub domains: Option<u16>,
+    /// The number of log entries between two snapshots. By default the seed draws it.
+    pub snapshot_every: Option<u64>,
+    /// The number of entries that stay in the log behind a snapshot. By default the seed draws it.
+    pub keep: Option<u64>,
+}
+
+/// The lengths of the phases of a run, in simulated time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Times {
+    /// How long faults strike.
+    #[serde(with = "time")]
+    pub faults: Duration,
+    /// How long clients go on after the faults, at least.
+    #[serde(with = "time")]
+    pub calm: Duration,
+    /// How much longer than the calm the cluster may take to converge.
+    #[serde(with = "time")]
+    pub converge: Duration,
+    /// The bound of the [rule of progress](quorate_sim::progress).
+    #[serde(with = "time")]
+    pub progress: Duration,
+}
+
+impl Default for Times {
+    fn default() -> Self {
+        Self {
+            faults: Duration::from_secs(12),
+            calm: Duration::from_secs(3),
+            converge: Duration::from_secs(60),
+            progress: Duration::from_secs(5),
+        }
+    }
+}
+
+/// How many clients there are, and what they do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Workload {
+    /// The kind of their requests.
+    pub kind: WorkloadKind,
+    /// How many clients there are at a time.
+    pub clients: u32,
+    /// How many registers or leases they use at a time.
+    pub registers: u64,
+    /// The mean pause between two requests, over all clients.
+    #[serde(with = "time")]
+    pub pause: Duration,
+    /// The most operations of a run. In the kind `api` an operation is a few calls in a row.
+    pub operations: Option<u64>,
+    /// Whether every node has a watcher.
+    pub watched: bool,
+    /// For the kind `api`: the kinds of requests. By default the seed draws them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<crate::traffic::Kind>,
+    /// For the kind `api`: whether authentication is on. By default the seed draws it.
+    pub authentication: Option<bool>,
+}
+
+impl Default for Workload {
+    fn default() -> Self {
+        Self {
+            kind: WorkloadKind::Registers,
+            clients: 8,
+            registers: 3,
+            pause: Duration::from_millis(50),
+            operations: None,
+            watched: false,
+            requests: Vec::new(),
+            authentication: None,
+        }
+    }
+}
+
+/// The workloads by name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WorkloadKind {
+    /// Every call of the etcd API.
+    Api,
+    /// Transactions that append to lists.
+    ListAppend,
+    /// Transfers between accounts.
+    Bank,
+    /// Reads, writes and transactions on a few keys.
+    Registers,
+    /// The same with deletions.
+    DeletedRegisters,
+    /// Leases that are renewed for a while.
+    Leases,
+    /// A lock with fencing tokens.
+    Locks,
+}
+
+impl Workload {
+    /// The requests of this workload, and their judge.
+    #[must_use]
+    pub const fn usage(&self) -> Usage {
+        match self.kind {
+            WorkloadKind::Api => crate::api::API,
+            WorkloadKind::ListAppend => crate::transactions::LIST_APPEND,
+            WorkloadKind::Bank => crate::transactions::BANK,
+            WorkloadKind::Registers => crate::workload::REGISTERS,
+            WorkloadKind::DeletedRegisters => crate::workload::DELETED_REGISTERS,
+            WorkloadKind::Leases => crate::leases::LEASES,
+            WorkloadKind::Locks => crate::locks::LOCKS,
+        }
+    }
+}
+
+impl Scenario {
+    /// Everything that a run of this scenario varies.
+    #[must_use]
+    pub fn options(&self, seed: Seed) -> Options {
+        let (cluster, faults) = (&self.cluster, &self.faults);
+        let (nodes, reserve) = match faults.swarm {
+            true => Options::drawn_size(seed),
+            false => (3, 0),
+        };
+        let nodes = cluster.nodes.unwrap_or(nodes);
+        let mut options = Options::wide_swarm(nodes, cluster.reserve.unwrap_or(reserve), seed);
+        if !faults.swarm {
+            options.faults = faults.draw.iter().map(|kind| (*kind, 1)).collect();
+            (options.fault_every, options.fault_lasts) = (faults.every, faults.lasts);
+            (options.domains, options.drift_per_million) = (0, 0);
+            options.buggify &= !faults.draw.is_empty();
+        }
+        options
+            .faults
+            .retain(|(kind, _)| !faults.except.contains(kind));
+        options.domains = cluster.domains.unwrap_or(options.domains);
+        options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);
+        options.buggify = faults.points.unwrap_or(options.buggify);
+        let trimming = &mut options.trimming;
+        trimming.snapshot_every = cluster.snapshot_every.unwrap_or(trimming.snapshot_every);
+        trimming.keep = cluster.keep.unwrap_or(trimming.keep);
+        options
+    }
+
+    /// The counts of which one shows that the faults of this seed have struck. There are none if
+    /// the run has no faults.
+    #[must_use]
+    pub fn marks(&self, seed: Seed) -> Vec<&str> {
+        if !self.marks.is_empty() {
+            return self.marks.iter().map(String::as_str).collect();
+        }
+        let kinds = self.kinds(seed).into_iter();
+        kinds.flat_map(Kind::strikes).copied().collect()
+    }
+
+    /// The kinds of faults that the run of this seed may have, drawn or listed.
+    #[must_use]
+    pub fn kinds(&self, seed: Seed) -> Vec<Kind> {
+        let drawn = self.options(seed).faults.into_iter().map(|(kind, _)| kind);
+        drawn
+            .chain(self.listed.iter().map(|listed| listed.kind))
+            .collect()
+    }
+
+    /// Why a run with these counts does not show what the scenario is about, if it does not.
+    #[must_use]
+    pub fn not_shown(&self, seed: Seed, count: impl Fn(&str) -> u64) -> Option<String> {
+        let marks = self.marks(seed);
+        if !marks.is_empty() && marks.iter().all(|mark| count(mark) == 0) {
+            return Some("no fault of the scenario has struck".to_owned());
+        }
+        let mut needs = self.needs.iter();
+        let (name, least) = needs.find(|(name, least)| count(name) < **least)?;
+        Some(format!(
+            "the count of {name} is {}, and the scenario needs {least}",
+            count(name)
+        ))
+    }
+}
+
+const fn one() -> u32 {
+    1
+}
+
+const fn is_one(number: &u32) -> bool {
+    *number == 1
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

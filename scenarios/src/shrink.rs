@@ -1,0 +1,287 @@
+//! Makes a failing run small: fewer faults, operations, clients and nodes, and less time.
+//!
+//! The first step lists the faults that the seed had drawn. Then each pass proposes smaller
+//! scenarios, and keeps one if its run fails in the same way. Passes are repeated until none
+//! succeeds. Any change shifts the timing of the whole run, so a failure that needs a rare race
+//! shrinks less than one that needs only an order of events.
+
+use std::time::{Duration, Instant};
+
+use quorate_reports::{RunReport, Verdict};
+use quorate_sim::seed::Seed;
+use quorate_sim::trace::Keep;
+
+use crate::engine::EngineName;
+use crate::run::{Run, run};
+use crate::scenario::{Expect, Faults, Scenario};
+
+/// A small scenario that fails like a larger one.
+#[derive(Debug, Clone)]
+pub struct Shrunk {
+    /// The scenario, with its seed and world. [`Scenario::to_toml`] makes a regression file of it.
+    pub scenario: Scenario,
+    /// The report of its run.
+    pub report: RunReport,
+    /// The number of faults in its run.
+    pub faults: usize,
+    /// The number of operations in its run, without the calls that a workload makes in any case.
+    pub operations: u64,
+    /// How many runs the search took.
+    pub runs: u32,
+}
+
+/// Shrinks a failing run. No further run begins after `within` of real time. Returns `None` if the
+/// run does not fail.
+///
+/// # Panics
+/// When the harness itself is broken.
+#[must_use]
+pub fn shrink(
+    scenario: &Scenario,
+    seed: Seed,
+    engine: EngineName,
+    within: Duration,
+) -> Option<Shrunk> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the bound is on real time, and no run sees it"
+    )]
+    let begun = Instant::now();
+    let first = run(scenario, seed, engine, Keep::Last(1));
+    let mut search = Search {
+        failure: failures(&first).into_iter().next()?,
+        best: scenario.clone(),
+        run: first,
+        seed,
+        engine,
+        begun,
+        within,
+        runs: 1,
+    };
+    search.list_faults();
+    loop {
+        let before = search.best.clone();
+        search.shorten();
+        search.drop_faults();
+        search.drop_operations();
+        search.simplify();
+        if search.best == before {
+            break;
+        }
+    }
+    Some(search.finish())
+}
+
+/// The ways in which a run has failed, each in a few words that hold no number or name. A broken
+/// invariant comes first, because the other failures tend to follow from it.
+fn failures(run: &Run) -> Vec<String> {
+    let parts = run.judged.parts.iter();
+    let mut failed = Vec::from_iter(parts.filter(|(_, part)| part.verdict == Verdict::Fail));
+    failed.sort_by_key(|(check, _)| *check != "invariants");
+    let kind = |check: &str, reason: &str| match check {
+        "invariants" | "liveness" => format!("{check}: {}", first_words(reason)),
+        // These reasons describe one operation, which differs from run to run.
+        _ => check.to_owned(),
+    };
+    failed
+        .iter()
+        .map(|(check, part)| kind(check, &part.reason))
+        .collect()
+}
+
+fn first_words(reason: &str) -> String {
+    let says_what = |word: &&str| {
+        !["at", "on"].contains(word) && !word.contains(|letter: char| letter.is_ascii_digit())
+    };
+    Vec::from_iter(reason.split(' ').filter(says_what).take(3)).join(" ")
+}
+
+/// The smallest failing scenario so far.
+struct Search {
+    failure: String,
+    best: Scenario,
+    run: Run,
+    seed: Seed,
+    engine: EngineName,
+    begun: Instant,
+    within: Duration,
+    runs: u32,
+}
+
+impl Search {
+    /// Keeps a change if the scenario is another one, is valid, and fails in the same way.
+    fn attempt(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
+        let mut candidate = self.best.clone();
+        change(&mut candidate);
+        let is_valid = candidate.check(&self.engine.kinds()).is_ok();
+        if candidate == self.best || !is_valid || self.begun.elapsed() >= self.within {
+            return false;
+        }
+        self.runs += 1;
+        let ran = run(&candidate, self.seed, self.engine, Keep::Last(1));
+        let fails = failures(&ran).contains(&self.failure);
+        if fails {
+            (self.best, self.run) = (candidate, ran);
+        }
+        fails
+    }
+
+    /// Replaces what the seed has drawn by the same values, stated.
+    fn list_faults(&mut self) {
+        let (options, listed) = (self.best.options(self.seed), self.run.injected.clone());
+        self.attempt(|scenario| {
+            scenario.cluster.nodes = Some(options.nodes);
+            scenario.cluster.reserve = Some(options.reserve);
+            scenario.cluster.domains = Some(options.domains);
+            scenario.faults = Faults {
+                drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
+                points: Some(options.buggify),
+                ..Faults::default()
+            };
+            let last = listed.last().map_or(Duration::ZERO, |fault| fault.at);
+            scenario.time.faults = scenario.time.faults.max(last);
+            scenario.listed = listed;
+        });
+    }
+
+    /// A cluster has to refuse only because of its faults. Without them the run fails for no bug.
+    fn may_change_faults(&self) -> bool {
+        self.best.expect == Expect::Convergence
+    }
+
+    fn shorten(&mut self) {
+        self.attempt(|scenario| {
+            scenario.time.calm = scenario.time.calm.min(Duration::from_secs(1));
+        });
+        if !self.may_change_faults() {
+            return;
+        }
+        for quarters in [2, 3] {
+            while self
+                .attempt(|scenario| scenario.end_faults_at(part(scenario.time.faults, quarters)))
+            {
+            }
+        }
+        // Moves each fault, with all later ones, halfway to the one before it.
+        for index in 0..self.best.listed.len() {
+            self.attempt(|scenario| {
+                let before = scenario.listed[..index]
+                    .last()
+                    .map_or(Duration::ZERO, |fault| fault.at);
+                let gap = scenario.listed[index].at.saturating_sub(before);
+                let gained = part(gap, 2);
+                for fault in &mut scenario.listed[index..] {
+                    fault.at = fault.at.saturating_sub(gained);
+                }
+                scenario.time.faults -= gained;
+            });
+        }
+    }
+
+    /// Drops all faults, then halves, then quarters, down to single ones.
+    fn drop_faults(&mut self) {
+        let mut size = self.best.listed.len();
+        while size > 0 && self.may_change_faults() {
+            let mut start = 0;
+            while start < self.best.listed.len() {
+                let end = self.best.listed.len().min(start + size);
+                if !self.attempt(|scenario| drop(scenario.listed.drain(start..end))) {
+                    start = end;
+                }
+            }
+            size = if size == 1 { 0 } else { size.div_ceil(2) };
+        }
+    }
+
+    /// Ends the clients sooner, or lets them ask more seldom.
+    fn drop_operations(&mut self) {
+        loop {
+            let now = self.operations();
+            let mut proposals = vec![
+                (0, 1),
+                (now / 4, 4),
+                (now / 2, 1),
+                (now / 2, 2),
+                (now * 3 / 4, 1),
+            ];
+            proposals.retain(|(fewer, _)| *fewer < now);
+            let succeeds = |(fewer, slower): (u64, u32)| {
+                self.attempt(|scenario| {
+                    scenario.workload.operations = Some(fewer);
+                    scenario.workload.pause *= slower;
+                })
+            };
+            if !proposals.into_iter().any(succeeds) {
+                return;
+            }
+        }
+    }
+
+    fn simplify(&mut self) {
+        self.attempt(|scenario| scenario.faults.points = Some(false));
+        self.attempt(|scenario| scenario.disaster = None);
+        self.attempt(|scenario| scenario.cluster.reserve = Some(0));
+        while self.attempt(|scenario| scenario.workload.clients /= 2) {}
+        for fewer in [1, 3] {
+            let nodes = self.best.options(self.seed).nodes;
+            if fewer < nodes && self.may_change_faults() {
+                self.attempt(|scenario| scenario.cluster.nodes = Some(fewer));
+            }
+        }
+    }
+
+    fn operations(&self) -> u64 {
+        let counts = &self.run.report.operations;
+        let calls = counts.ok + counts.failed + counts.unknown;
+        calls.min(self.best.workload.operations.unwrap_or(u64::MAX))
+    }
+
+    fn finish(self) -> Shrunk {
+        let operations = self.operations();
+        let mut scenario = Scenario {
+            story: format!(
+                "shrunk from {}, which failed in {}",
+                self.best.name, self.failure
+            ),
+            seed: Some(self.seed.number()),
+            world: Some(self.engine),
+            weight: 1,
+            // These counts were about the faults of the large scenario.
+            reaches: Vec::new(),
+            needs: [].into(),
+            ..self.best
+        };
+        // Marks prolong drawn faults, and so belong to the run.
+        if !scenario.faults.swarm && scenario.faults.draw.is_empty() {
+            scenario.marks.clear();
+        }
+        Shrunk {
+            scenario,
+            faults: self.run.injected.len(),
+            report: self.run.report,
+            operations,
+            runs: self.runs,
+        }
+    }
+}
+
+/// So many quarters of a time, rounded down to a tenth of a second.
+fn part(time: Duration, quarters: u32) -> Duration {
+    let tenths = (time * quarters / 4).as_millis() / 100;
+    Duration::from_millis(100) * u32::try_from(tenths).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_of_one_kind_have_the_same_words() {
+        let first = first_words("at 9.6 on n2: one leader: in term 3 both lead");
+        assert_eq!(
+            first,
+            first_words("at 1.2 on n1: one leader: in term 4 both lead")
+        );
+        assert_ne!(first, first_words("at 9.6 on n2: kept vote: n2 promised"));
+    }
+}

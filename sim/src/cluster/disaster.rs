@@ -1,0 +1,214 @@
+//! Disasters that no cluster survives by itself, and the new history that an operator begins after
+//! them. The new cluster has to hold what the old one had acknowledged.
+
+use std::collections::BTreeMap;
+use std::io::Cursor;
+use std::time::Duration;
+
+use quorate::etcd_file::{Export, Import, Sealing};
+use quorate::node::config::NodeConfig;
+use quorate::node::recover::StoppedNode;
+use quorate::node::restore::restore;
+use quorate::proto::etcdserverpb::RangeRequest;
+use quorate::runtime;
+use quorate::storage::data_dir::Directory;
+use serde::{Deserialize, Serialize};
+
+use super::Cluster;
+use super::members::Goal;
+use super::service::SharedOperator;
+use crate::disk::CrashMode;
+use crate::engine::Engine;
+use crate::host::HostId;
+use crate::sync::guard;
+use crate::trace::Place;
+use crate::world::World;
+
+/// The number of writes that are acknowledged just before a disaster.
+const LAST_WRITES: u32 = 20;
+
+/// What is lost, and so what an operator has to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Disaster {
+    /// All machines lose their power, and all but the leader their disks. The survivor is
+    /// recovered, and the others join it.
+    LostQuorum,
+    /// All disks are lost. A snapshot is restored on one machine, and the others join it.
+    LostCluster,
+}
+
+/// The command with which an operator begins a new history on a machine.
+pub(super) enum Rescue {
+    /// Recovers the node, and gives the join line to these machines.
+    Recover(Vec<HostId>),
+    /// Restores this snapshot file.
+    Restore(Vec<u8>),
+}
+
+impl Rescue {
+    /// Runs the command on the current machine.
+    pub(super) fn perform(
+        self,
+        config: &NodeConfig,
+        operator: &SharedOperator,
+    ) -> Result<(), String> {
+        match self {
+            Self::Recover(others) => {
+                let directory = Directory::new(runtime::disk(), config.data_dir.clone());
+                let recovered = StoppedNode::examine(directory, None)
+                    .map_err(text)?
+                    .recover();
+                let line = recovered.map_err(text)?.line;
+                let lines = others.into_iter().map(|host| (host, line.clone()));
+                guard(operator).own.extend(lines);
+            }
+            Self::Restore(file) => {
+                let mut file = Import::open(Cursor::new(file), Sealing::Hashed).map_err(text)?;
+                restore(config, &mut file).map_err(text)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The revision of a store, and its keys that cannot expire.
+struct Contents {
+    revision: i64,
+    values: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl<E: Engine> Cluster<'_, E> {
+    /// Lets a disaster strike a cluster that has converged and has no clients, and begins a new
+    /// history.
+    ///
+    /// # Errors
+    /// When the new cluster does not converge within `bound`, or has other data than the old one.
+    pub fn overcome(&mut self, disaster: Disaster, bound: Duration) -> Result<(), String> {
+        let leader = self.leader().ok_or("there is no leader")?;
+        if self.put_many(leader, LAST_WRITES) < LAST_WRITES {
+            return Err(format!("n{leader} did not take the last writes"));
+        }
+        let (first, mut others) = (HostId::new(leader), self.nodes.clone());
+        others.retain(|host| *host != first);
+        let before = self.contents(first)?;
+        let (rescue, count) = match disaster {
+            Disaster::LostQuorum => (Rescue::Recover(others.clone()), "recovered"),
+            Disaster::LostCluster => (Rescue::Restore(self.snapshot(first)?), "restored"),
+        };
+        for host in self.nodes.clone() {
+            let _ = self.world.crash(host, CrashMode::Torn);
+            if host != first || disaster == Disaster::LostCluster {
+                let _ = self.world.wipe(host);
+            }
+        }
+        let witness = self.world.witness();
+        witness.begin_history(match disaster {
+            Disaster::LostQuorum => witness.highest_applied(),
+            Disaster::LostCluster => 0,
+        });
+        {
+            let mut operator = guard(&self.operator);
+            operator.own.clear();
+            operator.later.extend(&self.nodes);
+            operator.rescue = Some((first, rescue));
+        }
+        for host in self.nodes.clone() {
+            if host != first && disaster == Disaster::LostCluster {
+                self.request(host, Goal::Join);
+            }
+            let _ = self.world.start(host);
+        }
+        // The new cluster begins with one voter, and changes while the others get their votes.
+        self.form(bound).map_err(text)?;
+        self.finish_changes(bound).map_err(text)?;
+        for node in self.status().iter().filter(|node| node.keeps_log) {
+            let after = self.contents(node.host)?;
+            before
+                .check(&after)
+                .map_err(|what| format!("{} {what}", node.host))?;
+        }
+        self.world.count(Place::Host(first), count, String::new());
+        self.converge(bound).map_err(text)
+    }
+
+    fn contents(&mut self, host: HostId) -> Result<Contents, String> {
+        let everything = RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            ..RangeRequest::default()
+        };
+        let read = self.on(host.number(), |replica| async move {
+            replica.read_index()?.pass().await.ok()?;
+            let readers = replica.serving_readers().await.ok()??;
+            let revision = replica.revision()?.0;
+            let found = readers.with(|reader| reader.range(&everything)).ok()?;
+            let lasting = found.kvs.iter().filter(|kv| kv.lease == 0);
+            let values = lasting.map(|kv| (kv.key.to_vec(), kv.value.to_vec()));
+            let values = values.collect();
+            Some(Contents { revision, values })
+        });
+        read.ok().flatten().ok_or(format!("{host} cannot be read"))
+    }
+
+    fn snapshot(&mut self, host: HostId) -> Result<Vec<u8>, String> {
+        let file = self.on(host.number(), |replica| async move {
+            let mut export = Export::new(replica.snapshots().await.ok()??.versions().ok()?);
+            let mut file = Vec::new();
+            while let Some(bytes) = export.advance().ok()? {
+                file.extend_from_slice(&bytes);
+            }
+            Some(file)
+        });
+        file.ok()
+            .flatten()
+            .ok_or(format!("{host} makes no snapshot"))
+    }
+}
+
+impl Contents {
+    /// Checks the contents of the next history against these.
+    fn check(&self, after: &Self) -> Result<(), String> {
+        let mut keys = self.values.keys().chain(after.values.keys());
+        if let Some(key) = keys.find(|key| self.values.get(*key) != after.values.get(*key)) {
+            let key = String::from_utf8_lossy(key);
+            return Err(format!(
+                "holds something else under {key:?} than was acknowledged"
+            ));
+        }
+        // Clients that know the old history must not take the new one for its continuation.
+        if after.revision <= self.revision {
+            return Err(format!(
+                "is at revision {}, which the old history had",
+                after.revision
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_key_new_key_and_old_revision_are_seen() {
+        let contents = |revision, keys: &[u8]| Contents {
+            revision,
+            values: keys.iter().map(|key| (vec![*key], vec![1])).collect(),
+        };
+        let before = contents(5, b"ab");
+        assert_eq!(before.check(&contents(900, b"ab")), Ok(()));
+        for wrong in [
+            contents(900, b"a"),
+            contents(900, b"abc"),
+            contents(5, b"ab"),
+        ] {
+            assert!(before.check(&wrong).is_err());
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! What a fault takes away from a cluster while it lasts.
+
+use crate::faults::{
+    ClockFault, DiskImpairment, DomainLoss, Fault, Intrusion, LinkFault, MemberChange,
+    ProcessFault, Shape,
+};
+use crate::host::HostId;
+use crate::net::{Effect, Hosts};
+
+/// The machines and links on which a cluster cannot count. A process that is down is not listed,
+/// because the world knows that by itself.
+#[derive(Debug, Default)]
+pub(super) struct Outage {
+    /// The machines that are not able.
+    pub(super) hosts: Vec<HostId>,
+    /// The links that are impaired.
+    pub(super) links: Vec<(HostId, HostId)>,
+    /// Whether these links carry nothing.
+    pub(super) cuts: bool,
+    /// Whether the fault is over at once.
+    pub(super) is_momentary: bool,
+    /// Whether a heal cannot end the fault.
+    pub(super) outlasts_heal: bool,
+}
+
+impl Outage {
+    /// The outage that a fault causes among these machines.
+    pub(super) fn of(fault: &Fault, machines: &[HostId]) -> Self {
+        match fault {
+            Fault::Link(fault) => Self::of_links(fault, machines),
+            Fault::Domain(DomainLoss::CutOff(lost, others)) => {
+                Self::of_cut(&Shape::Groups(vec![lost.clone(), others.clone()]), machines)
+            }
+            // The operation that waits for the disk cannot be woken.
+            Fault::Disk(DiskImpairment::Stalled(host)) => Self {
+                outlasts_heal: true,
+                ..Self::of_host(*host)
+            },
+            Fault::Process(ProcessFault::Pause(host))
+            | Fault::Clock(ClockFault::Bump(host, _) | ClockFault::Strobe(host, _))
+            | Fault::Disk(
+                DiskImpairment::Slow(host, _)
+                | DiskImpairment::Full(host, _)
+                | DiskImpairment::Errors(host, _),
+            ) => Self::of_host(*host),
+            // All nodes share the limits of the leader.
+            Fault::Intrusion(Intrusion::Overload(_)) => Self {
+                hosts: machines.to_vec(),
+                ..Self::default()
+            },
+            Fault::Slow(slow) => Self::of_host(slow.host),
+            Fault::Member(MemberChange::Restart(host) | MemberChange::Move(host)) => Self {
+                is_momentary: true,
+                ..Self::of_host(*host)
+            },
+            // The world knows which disks are damaged. The other faults excuse nothing.
+            Fault::Damage(_)
+            | Fault::Process(_)
+            | Fault::Domain(DomainLoss::Dark(..))
+            | Fault::Clock(ClockFault::Drift(..) | ClockFault::Jump(..))
+            | Fault::Member(_)
+            | Fault::Intrusion(_) => Self::default(),
+        }
+    }
+
+    fn of_host(host: HostId) -> Self {
+        Self {
+            hosts: vec![host],
+            ..Self::default()
+        }
+    }
+
+    fn of_links(fault: &LinkFault, machines: &[HostId]) -> Self {
+        match fault {
+            LinkFault::Cut(shape) => Self::of_cut(shape, machines),
+            LinkFault::Everywhere(_) => Self {
+                hosts: machines.to_vec(),
+                ..Self::default()
+            },
+            LinkFault::Between(one, other, effect) => Self {
+                links: vec![(*one, *other)],
+                cuts: matches!(effect, Effect::Block | Effect::Forget),
+                ..Self::default()
+            },
+            LinkFault::Reset(one, other) | LinkFault::HalfOpen(one, other) => Self {
+                links: vec![(*one, *other)],
+                is_momentary: true,
+                ..Self::default()
+            },
+        }
+    }
+
+    fn of_cut(shape: &Shape, machines: &[HostId]) -> Self {
+        let listed = |hosts: Hosts| match hosts {
+            Hosts::All => machines.to_vec(),
+            Hosts::Only(hosts) => Vec::from_iter(hosts),
+        };
+        let mut links = Vec::new();
+        for rule in shape.rules() {
+            let receivers = listed(rule.to);
+            for from in listed(rule.from) {
+                links.extend(receivers.iter().map(|to| (from, *to)));
+            }
+        }
+        Self {
+            links,
+            cuts: true,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Holds a cluster to the [rule of progress](crate::progress): finds out what works, and probes the
+//! nodes that have to serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate::node::NodeHandle;
+use quorate::proto::etcdserverpb::kv_client::KvClient;
+use quorate::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use quorate::proto::store::command::Body;
+use tonic::Code;
+
+use super::outage::Outage;
+use super::{Cluster, RETRY, client_channel};
+use crate::engine::Engine;
+use crate::faults::Fault;
+use crate::host::HostId;
+use crate::progress::{Conditions, Hosts, Progress, Stall, Voters};
+use crate::sync::guard;
+use crate::world::{Answer, SimulatedTime, World};
+
+/// The key that a probe deletes and reads. Nobody writes it, so a probe changes no revision.
+const KEY: &str = "\0probe";
+
+/// The rule, and the probes that are in flight.
+pub(super) struct Probing {
+    progress: Progress,
+    bound: Duration,
+    /// Each probe with its node and its deadline.
+    in_flight: Vec<(HostId, Duration, Answer<bool>)>,
+    /// How often each process had started at the last look.
+    starts: BTreeMap<HostId, u64>,
+    stall: Option<Stall>,
+}
+
+impl<E: Engine> Cluster<'_, E> {
+    /// Demands progress within `bound` from now on. Only faults that go through
+    /// [`inject`](Self::inject) excuse a node, and time has to pass through
+    /// [`wait_until`](Self::wait_until) or [`until`](Self::until).
+    pub fn demand_progress(&mut self, bound: Duration) {
+        self.probing = Some(Probing {
+            progress: Progress::within(bound),
+            bound,
+            in_flight: Vec::new(),
+            starts: guard(&self.operator).starts.clone(),
+            stall: None,
+        });
+    }
+
+    /// Waits until every node that has to serve has done so, but no longer than `bound`. Then ends
+    /// the demand.
+    ///
+    /// # Errors
+    /// With the first violation since [`demand_progress`](Self::demand_progress).
+    pub fn finish_progress(&mut self, bound: Duration) -> Result<(), Stall> {
+        let deadline = self.world.now() + bound;
+        let is_open =
+            |probing: &Probing| probing.stall.is_none() && !probing.progress.is_fulfilled();
+        self.probe();
+        while self.probing.as_ref().is_some_and(is_open) && self.world.now() < deadline {
+            self.wait_until(self.world.now() + RETRY);
+        }
+        let stall = self.probing.take().and_then(|probing| probing.stall);
+        stall.map_or(Ok(()), Err)
+    }
+
+    /// What works in the cluster now.
+    #[must_use]
+    pub fn conditions(&self) -> Conditions {
+        let hosts = self.nodes.iter().copied();
+        let running: Hosts = hosts.filter(|host| self.world.is_running(*host)).collect();
+        let mut conditions = Conditions {
+            voters: self.voter_sets(),
+            able: &running - self.world.suspect(),
+            running,
+            ..Conditions::default()
+        };
+        for request in &self.changes {
+            conditions.able.remove(&request.host);
+        }
+        let now = self.world.now();
+        for (_, outage) in self.outages.iter().filter(|(until, _)| now <= *until) {
+            conditions.able.retain(|host| !outage.hosts.contains(host));
+            conditions.impaired.extend(&outage.links);
+            if outage.cuts {
+                conditions.cut.extend(&outage.links);
+            }
+        }
+        conditions
+    }
+
+    /// The newest applied sets of voters, and newer ones that a node has only appended.
+    fn voter_sets(&self) -> Vec<Voters> {
+        let Some(applied) = self.world.witness().configuration() else {
+            return Vec::new();
+        };
+        let mut sets = BTreeSet::from_iter(applied.voters);
+        let replicas = self.nodes.iter().filter_map(|host| self.replica(*host));
+        for appended in replicas.filter_map(|replica| replica.membership()) {
+            let id = appended.log_id().as_ref();
+            if id.is_some_and(|id| id.index > applied.at.1) {
+                let joint = appended.membership().get_joint_config().iter();
+                sets.extend(joint.map(|set| set.iter().map(|node| node.0).collect()));
+            }
+        }
+        let voters = |members: BTreeSet<u64>| {
+            let votes = |host: &HostId| self.member(*host).is_some_and(|id| members.contains(&id));
+            Voters {
+                hosts: self.nodes.iter().copied().filter(votes).collect(),
+                count: members.len(),
+            }
+        };
+        sets.into_iter().map(voters).collect()
+    }
+
+    /// Notes what an injected fault takes away.
+    pub(super) fn note_outage(&mut self, fault: &Fault, lasts: Duration) {
+        let outage = Outage::of(fault, &self.world.hosts());
+        let now = self.world.now();
+        let until = if outage.is_momentary {
+            now
+        } else {
+            now + lasts
+        };
+        self.outages.retain(|(until, _)| now <= *until);
+        self.outages.push((until, outage));
+        // The fault may be over before the next regular look.
+        self.probe();
+    }
+
+    /// Collects finished probes, applies the rule, and starts the probes that are due.
+    pub(super) fn probe(&mut self) {
+        let Some(mut probing) = self.probing.take_if(|probing| probing.stall.is_none()) else {
+            return;
+        };
+        let now = self.world.now();
+        probing.in_flight.retain(|(host, deadline, answer)| {
+            let answer = answer.take();
+            if answer == Some(true) {
+                probing.progress.served(now, *host);
+            }
+            answer.is_none() && now < *deadline
+        });
+        let mut conditions = self.conditions();
+        // A machine may have lost its power and got it back since the last look.
+        let starts = guard(&self.operator).starts.clone();
+        let stayed_up = |host: &HostId| starts.get(host) == probing.starts.get(host);
+        conditions.able.retain(stayed_up);
+        probing.starts = starts;
+        match probing.progress.step(now, &conditions) {
+            Ok(due) => {
+                for host in due {
+                    let node = self.inner(host).as_ref().map(Arc::downgrade);
+                    let request = write_and_read(host, node.unwrap_or_default(), probing.bound);
+                    let answer = self.world.spawn(host, request);
+                    probing.in_flight.push((host, now + probing.bound, answer));
+                }
+            }
+            Err(stall) => probing.stall = Some(stall),
+        }
+        self.probing = Some(probing);
+    }
+}
+
+/// Whether a node completes a write and a linearizable read for a client on its own machine.
+async fn write_and_read(host: HostId, node: Weak<NodeHandle>, timeout: Duration) -> bool {
+    let mut kv = KvClient::new(client_channel(host, timeout));
+    let write = DeleteRangeRequest {
+        key: KEY.to_owned().into(),
+        ..DeleteRangeRequest::default()
+    };
+    let read = RangeRequest {
+        key: KEY.to_owned().into(),
+        ..RangeRequest::default()
+    };
+    match kv
+        .delete_range(write.clone())
+        .await
+        .map_err(|status| status.code())
+    {
+        Ok(_) => kv.range(read).await.is_ok(),
+        // Authentication is on, and a probe has no user.
+        Err(Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied) => {
+            below_the_api(node, write).await.unwrap_or(false)
+        }
+        Err(_) => false,
+    }
+}
+
+/// The same requests to the node's replica. A spare has none, and has shown that it forwards.
+async fn below_the_api(node: Weak<NodeHandle>, write: DeleteRangeRequest) -> Option<bool> {
+    if !node.upgrade()?.holds_log() {
+        return Some(true);
+    }
+    let replica = Arc::clone(node.upgrade()?.replica());
+    replica.command(Body::DeleteRange(write)).await.ok()?;
+    Some(replica.read_index()?.pass().await.is_ok())
+}

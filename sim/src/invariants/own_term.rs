@@ -1,0 +1,58 @@
+//! What a leader decides by its own clock takes effect only in an entry of its own term.
+//!
+//! The expiry and the checkpoint of a lease name the term of the leader that counted. A later
+//! leader has given the lease its time again, and may have told a client so. The check does not
+//! trust the command: it looks up the term of the entry in the node's durable log.
+
+use quorate::event::Event;
+
+use super::{Invariant, Seen, Violation};
+
+/// Checks that commands that name a term are in entries of that term.
+#[derive(Debug, Default)]
+pub(super) struct OwnTerm;
+
+impl Invariant for OwnTerm {
+    fn name(&self) -> &'static str {
+        "own term"
+    }
+
+    fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
+        let (Event::LeaseCheckpointed { at, term, .. }
+        | Event::LeaseRevoked {
+            at,
+            expired_in: Some(term),
+            ..
+        }) = *seen.event
+        else {
+            return Ok(());
+        };
+        let entry = (seen.ledger.standing(seen.host).term_at(at), at);
+        // The ledger does not know the term of every entry, and a damaged log may hold any.
+        if entry.0 == term || entry.0 == 0 || seen.ledger.is_excused(seen.host) {
+            return Ok(());
+        }
+        Err(Violation::OtherTerm { term, entry })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{flushed, tell};
+    use super::*;
+
+    #[test]
+    fn expiry_that_takes_effect_in_a_later_term_is_seen() {
+        let expires_in = |term| {
+            let revoked = Event::LeaseRevoked {
+                at: 9,
+                lease: 7,
+                expired_in: Some(term),
+            };
+            tell(OwnTerm, 3, &[(1, flushed((3, 9))), (1, revoked)])
+        };
+        assert_eq!(expires_in(3), Ok(()));
+        let entry = (3, 9);
+        assert_eq!(expires_in(2), Err(Violation::OtherTerm { term: 2, entry }));
+    }
+}
