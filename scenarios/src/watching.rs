@@ -212,7 +212,17 @@ impl Follower {
                 followed.streams.push(begun(node, watcher, starts[watcher]));
                 continue;
             }
-            let response = response(&answer);
+            let mut response = response(&answer);
+            // A watcher may begin at the compacted revision, whose previous values are gone.
+            if let (Response::Changes(changes), Some(watcher)) = (&mut response, watcher) {
+                let start = starts[watcher];
+                for sent in changes
+                    .iter_mut()
+                    .filter(|sent| sent.change.revision == start)
+                {
+                    sent.previous.take_if(|previous| previous.is_nil());
+                }
+            }
             // Progress without an id is that of the whole stream.
             let meant = watcher.map_or(0..WATCHERS.len(), |watcher| watcher..watcher + 1);
             for watcher in meant {

@@ -209,11 +209,11 @@ async fn a_watcher_below_the_compaction_is_told_where_history_begins() {
     let ended = watching.next().await;
     assert!(ended.canceled && !ended.created, "{ended:?}");
     assert_eq!(ended.compact_revision, 4);
-    // History begins with what was before revision 4, so that no event lacks its previous value.
+    // Compaction has removed the value that revision 4 replaced.
     watching.watch(from(4)).await;
     assert_eq!(
         short(&watching.next().await),
-        ["put a=3 @4 was 2", "put a=4 @5 was 3"]
+        ["put a=3 @4", "put a=4 @5 was 3"]
     );
 }
 

@@ -5,7 +5,8 @@
 //!
 //! Ours differs from etcd on purpose in three ways:
 //!
-//! * An event has the previous version of its key even if that was compacted meanwhile.
+//! * An event has the previous version of its key even if that was compacted after the watcher was
+//!   created.
 //! * If a transaction changes a key twice, the second event has the version that the first one
 //!   made. In etcd it has the one before the transaction.
 //! * A request for progress is answered as soon as the watchers have caught up. etcd forgets it if
@@ -271,11 +272,12 @@ impl Watching {
                 let mut expected = expected.clone();
                 let mut found = stream.events(*id, expected.len()).await?;
                 forget_previous(twice, found.iter_mut());
-                if stream.side == Side::Etcd {
-                    let lacks = |event: &&mut Event| revision(event) <= compacted(pair);
-                    let events = expected.iter_mut().chain(&mut found);
-                    events.filter(lacks).for_each(|event| event.prev_kv = None);
-                }
+                let (is_etcd, start) = (stream.side == Side::Etcd, watcher.request.start_revision);
+                let lacks = |event: &&mut Event| {
+                    revision(event) <= compacted(pair) && (is_etcd || revision(event) == start)
+                };
+                let events = expected.iter_mut().chain(&mut found);
+                events.filter(lacks).for_each(|event| event.prev_kv = None);
                 if found != expected {
                     let what = (stream.side, id, &watcher.request);
                     return Err(pair.differs(&what, &short(&expected), &short(&found)));

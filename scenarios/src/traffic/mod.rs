@@ -53,6 +53,8 @@ use crate::workload::Span;
 
 /// How long a cluster without faults may take to be prepared.
 const PREPARED_WITHIN: Duration = Duration::from_secs(30);
+/// A node saves its committed index no more often than this, with a margin.
+const COMMIT_SAVED_EVERY: Duration = Duration::from_millis(1_100);
 /// How long the clients may take for what they have begun.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 /// How long the witnesses may take for the last revision. The judge allows them less.
@@ -138,13 +140,13 @@ impl Traffic {
             insist(&mut root, request, deadline).await?;
         }
         shared.state().needs_tokens = shared.plan.authentication;
-        // A node saves what is committed with its next entries, and so keeps it through a crash.
-        for round in 0..3 {
+        write_and_read_everywhere(&mut root, deadline).await?;
+        let prepared = shared.now();
+        shared.state().recording.conditions.prepared = prepared;
+        // A node saves its committed index with later entries, and so keeps all this in a crash.
+        runtime::sleep(COMMIT_SAVED_EVERY).await;
+        for _ in 0..2 {
             write_and_read_everywhere(&mut root, deadline).await?;
-            if round == 0 {
-                let prepared = shared.now();
-                shared.state().recording.conditions.prepared = prepared;
-            }
         }
         Ok(Self { root, settings })
     }
