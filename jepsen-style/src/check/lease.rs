@@ -77,20 +77,24 @@ impl Checker for Leases {
             return Report::unknown("the history has no lease operations");
         }
         let mut broken: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut wrong: Vec<(&Operation, String)> = Vec::new();
         for (lease, operations) in &leases {
-            for (name, words) in self.broken(lease, operations) {
-                broken.entry(name).or_default().push(words);
+            for (name, operation, words) in self.broken(lease, operations) {
+                let line = format!("{words}: {operation}");
+                broken.entry(name).or_default().push(line);
+                wrong.push((operation, words));
             }
         }
         let names: Vec<&str> = broken.keys().copied().collect();
-        let report = if names.is_empty() {
-            Report::pass()
-        } else {
-            Report::fail(format!("leases: {}", names.join(", "))).with_witness(
-                broken
-                    .values()
-                    .flat_map(|lines| lines.iter().take(4).cloned()),
-            )
+        let first = wrong.iter().min_by_key(|(one, _)| one.invoked.order);
+        let report = match first {
+            None => Report::pass(),
+            Some((operation, words)) => {
+                let lines = broken.values().flat_map(|lines| lines.iter().take(4));
+                Report::fail(format!("leases: {}: {words}", names.join(", ")))
+                    .with_witness(lines.cloned())
+                    .blaming(operation)
+            }
         };
         report.with("leases", leases.len())
     }
@@ -98,7 +102,11 @@ impl Checker for Leases {
 
 impl Leases {
     /// Returns the errors of one lease. `operations` are in the order of their invocations.
-    fn broken(&self, lease: &Value, operations: &[&Operation]) -> Vec<(&'static str, String)> {
+    fn broken<'a>(
+        &self,
+        lease: &Value,
+        operations: &[&'a Operation],
+    ) -> Vec<(&'static str, &'a Operation, String)> {
         let mut broken = Vec::new();
         let over = |operation: &Operation| {
             operation
@@ -119,17 +127,19 @@ impl Leases {
                         .filter(|due| answered.1 < *due)
                     {
                         let words = format!(
-                            "lease {lease} was gone at {} ns, before {due} ns: {operation}",
-                            answered.1
+                            "lease {lease} was gone at {}, before its end at {}",
+                            seconds(answered.1),
+                            seconds(due)
                         );
-                        broken.push(("early", words));
+                        broken.push(("early", *operation, words));
                     }
                 }
                 Said::Alive | Said::Refreshed(_) if operation.function.as_str() != "grant" => {
                     if first_gone.is_some_and(|gone| gone < asked.order) {
                         broken.push((
                             "revived",
-                            format!("lease {lease} was gone and came back: {operation}"),
+                            *operation,
+                            format!("lease {lease} was gone and came back"),
                         ));
                     }
                     if let Some(due) = self
@@ -137,10 +147,11 @@ impl Leases {
                         .filter(|due| asked.nanoseconds > *due)
                     {
                         let words = format!(
-                            "lease {lease} was alive at {} ns, after {due} ns: {operation}",
-                            asked.nanoseconds
+                            "lease {lease} was alive at {}, after its end at {}",
+                            seconds(asked.nanoseconds),
+                            seconds(due)
                         );
-                        broken.push(("late", words));
+                        broken.push(("late", *operation, words));
                     }
                 }
                 _ => {}
@@ -197,6 +208,10 @@ impl Leases {
     }
 }
 
+fn seconds(nanoseconds: u64) -> String {
+    format!("{:.3} s", Duration::from_nanos(nanoseconds).as_secs_f64())
+}
+
 fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -236,11 +251,17 @@ mod tests {
             verdict([grant(0, 10), alive(4, true), alive(10, false)]),
             "pass"
         );
-        assert_eq!(verdict([grant(0, 10), alive(6, false)]), "leases: early");
-        assert_eq!(verdict([grant(0, 10), alive(14, true)]), "leases: late");
+        assert_eq!(
+            verdict([grant(0, 10), alive(6, false)]),
+            "leases: early: lease 7 was gone at 7.000 s, before its end at 10.000 s"
+        );
+        assert_eq!(
+            verdict([grant(0, 10), alive(14, true)]),
+            "leases: late: lease 7 was alive at 14.000 s, after its end at 13.000 s"
+        );
         assert_eq!(
             verdict([grant(0, 10), alive(10, false), alive(12, true)]),
-            "leases: revived"
+            "leases: revived: lease 7 was gone and came back"
         );
     }
 

@@ -71,14 +71,21 @@ impl Checker for FencedLock {
         if self.holders == Holders::Exclude {
             broken.extend(overlaps);
         }
-        let report = match broken.first() {
-            None => Report::pass(),
-            Some(first) => Report::fail(first.clone()).with_witness(broken.into_iter().take(8)),
-        };
-        report
+        report(&broken)
             .with("acquisitions", acquired.len())
             .with("overlaps", count)
     }
+}
+
+/// An operation that broke a guarantee, and the failure in words.
+type Broken<'a> = (&'a Operation, String);
+
+fn report(broken: &[Broken<'_>]) -> Report {
+    let Some((operation, first)) = broken.first() else {
+        return Report::pass();
+    };
+    let lines = broken.iter().take(8).map(|(_, words)| words.clone());
+    Report::fail(first).with_witness(lines).blaming(operation)
 }
 
 /// Judges a lock whose acquisitions answer no token. Without fencing it must exclude other holders.
@@ -88,11 +95,7 @@ fn without_tokens(acquired: &[&Operation], releases: &[&Operation]) -> Report {
     }
     let overlaps = overlaps(holds_by_process(acquired, releases));
     let count = overlaps.len();
-    let report = match overlaps.first() {
-        None => Report::pass(),
-        Some(first) => Report::fail(first.clone()).with_witness(overlaps.into_iter().take(8)),
-    };
-    report
+    report(&overlaps)
         .with("acquisitions", acquired.len())
         .with("overlaps", count)
 }
@@ -107,7 +110,11 @@ enum Equal {
 /// Returns operations with a smaller token than one that returned before they began. For
 /// acquisitions it also returns repeated tokens. `operations` are in the order of their
 /// invocations.
-fn backwards(problem: &str, operations: &[(&Operation, i64)], equal: Equal) -> Vec<String> {
+fn backwards<'a>(
+    problem: &str,
+    operations: &[(&'a Operation, i64)],
+    equal: Equal,
+) -> Vec<Broken<'a>> {
     let mut by_end: Vec<(u32, i64)> = operations
         .iter()
         .filter_map(|(operation, token)| Some((operation.ended?.order, *token)))
@@ -124,16 +131,20 @@ fn backwards(problem: &str, operations: &[(&Operation, i64)], equal: Equal) -> V
         let is_repeated =
             equal == Equal::IsWrong && seen.insert(*token, operation.invoked.order).is_some();
         if *token < greatest || is_repeated {
-            wrong.push(format!(
+            let words = format!(
                 "{problem}: token {token} at event {}, after token {greatest}",
                 operation.invoked.order
-            ));
+            );
+            wrong.push((*operation, words));
         }
     }
     wrong
 }
 
-fn unknown_tokens(acquired: &[(&Operation, i64)], taken: &[(&Operation, i64)]) -> Vec<String> {
+fn unknown_tokens<'a>(
+    acquired: &[(&Operation, i64)],
+    taken: &[(&'a Operation, i64)],
+) -> Vec<Broken<'a>> {
     let given = |token: i64, write: &Operation| {
         acquired.iter().any(|(operation, given)| {
             deadline::look();
@@ -144,13 +155,15 @@ fn unknown_tokens(acquired: &[(&Operation, i64)], taken: &[(&Operation, i64)]) -
         .iter()
         .filter(|(write, token)| !given(*token, write))
         .map(|(write, token)| {
-            format!("a write under token {token}, which no client was given: {write}")
+            let words = format!("a write under token {token}, which no client was given: {write}");
+            (*write, words)
         })
         .collect()
 }
 
 /// The time during which a client certainly held the lock.
-struct Hold {
+struct Hold<'a> {
+    acquisition: &'a Operation,
     /// The return of the acquisition.
     from: u32,
     /// The invocation of the release, or `u32::MAX`.
@@ -159,13 +172,14 @@ struct Hold {
 }
 
 /// The holds of a lock with tokens. A release names the token.
-fn holds_by_token(acquired: &[(&Operation, i64)], releases: &[&Operation]) -> Vec<Hold> {
+fn holds_by_token<'a>(acquired: &[(&'a Operation, i64)], releases: &[&Operation]) -> Vec<Hold<'a>> {
     let released: BTreeMap<i64, u32> = releases
         .iter()
         .filter_map(|release| Some((release.input.as_integer()?, release.invoked.order)))
         .collect();
-    let hold = |(operation, token): &(&Operation, i64)| {
+    let hold = |(operation, token): &(&'a Operation, i64)| {
         Some(Hold {
+            acquisition: operation,
             from: operation.ended?.order,
             until: released.get(token).copied().unwrap_or(u32::MAX),
             holder: format!("token {token}"),
@@ -175,19 +189,20 @@ fn holds_by_token(acquired: &[(&Operation, i64)], releases: &[&Operation]) -> Ve
 }
 
 /// The holds of a lock without tokens. The next release of the same process ends a hold.
-fn holds_by_process(acquired: &[&Operation], releases: &[&Operation]) -> Vec<Hold> {
+fn holds_by_process<'a>(acquired: &[&'a Operation], releases: &[&Operation]) -> Vec<Hold<'a>> {
     let mut released: BTreeMap<Process, Vec<u32>> = BTreeMap::new();
     for release in releases {
         let ends = released.entry(release.process).or_default();
         ends.push(release.invoked.order);
     }
-    let hold = |operation: &&Operation| {
+    let hold = |operation: &&'a Operation| {
         let from = operation.ended?.order;
         let ends = released
             .get(&operation.process)
             .map_or(&[][..], Vec::as_slice);
         let next = ends.partition_point(|end| *end < from);
         Some(Hold {
+            acquisition: operation,
             from,
             until: ends.get(next).copied().unwrap_or(u32::MAX),
             holder: format!("process {}", operation.process),
@@ -197,16 +212,17 @@ fn holds_by_process(acquired: &[&Operation], releases: &[&Operation]) -> Vec<Hol
 }
 
 /// Acquisitions that returned while another holder had not begun to release.
-fn overlaps(mut holds: Vec<Hold>) -> Vec<String> {
+fn overlaps(mut holds: Vec<Hold<'_>>) -> Vec<Broken<'_>> {
     holds.sort_unstable_by_key(|hold| hold.from);
-    let mut last: Option<&Hold> = None;
+    let mut last: Option<&Hold<'_>> = None;
     let mut overlaps = Vec::new();
     for hold in &holds {
         if let Some(last) = last.filter(|last| hold.from < last.until) {
-            overlaps.push(format!(
+            let words = format!(
                 "{} got the lock at event {}, while {} held it since event {}",
                 hold.holder, hold.from, last.holder, last.from
-            ));
+            );
+            overlaps.push((hold.acquisition, words));
         }
         if last.is_none_or(|last| last.until < hold.until) {
             last = Some(hold);

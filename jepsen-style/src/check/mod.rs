@@ -2,7 +2,7 @@
 //!
 //! | file | noun |
 //! |---|---|
-//! | [`report`] | [`Verdict`], [`Report`]: a verdict with its evidence |
+//! | [`report`] | [`Verdict`], [`Report`], [`Origin`]: a verdict with its evidence, its node and its time |
 //! | [`compose`] | [`Composition`]: several checkers by name, assumptions first |
 //! | [`linear`] | linearizability with respect to a [`Model`](crate::model::Model) |
 //! | [`named`](mod@named) | checkers by name |
@@ -51,7 +51,7 @@ pub mod watch_record;
 
 pub use compose::{Composition, guarded};
 pub use named::{example, named, names};
-pub use report::{Report, Verdict};
+pub use report::{Origin, Report, Verdict};
 
 use crate::history::History;
 

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::history::Operation;
 
 /// The four verdicts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,6 +42,19 @@ impl fmt::Display for Verdict {
     }
 }
 
+/// Where and when a guarantee was broken. Times are on the clock of the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The moment of the failure, or the beginning of a wait that lasted too long.
+    pub at: Option<Duration>,
+    /// The end of that wait.
+    pub until: Option<Duration>,
+    /// The node that misbehaved.
+    pub node: Option<String>,
+    /// The operation with the wrong response, as the position of its invocation among all events.
+    pub invocation: Option<u32>,
+}
+
 /// A verdict with its evidence.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
@@ -50,6 +66,9 @@ pub struct Report {
     /// states.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub witness: Vec<String>,
+    /// Where and when the guarantee was broken, as far as the checker knows.
+    #[serde(skip)]
+    pub origin: Box<Origin>,
     /// Measurements of the checker by name: counts, latencies, lists.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, serde_json::Value>,
@@ -65,6 +84,7 @@ impl Report {
             verdict,
             reason: reason.into(),
             witness: Vec::new(),
+            origin: Box::default(),
             details: BTreeMap::new(),
             parts: BTreeMap::new(),
         }
@@ -102,6 +122,38 @@ impl Report {
     pub fn with_witness(mut self, lines: impl IntoIterator<Item = String>) -> Self {
         self.witness.extend(lines);
         self
+    }
+
+    /// Names the moment of the failure.
+    #[must_use]
+    pub fn at(mut self, time: Duration) -> Self {
+        self.origin.at = Some(time);
+        self
+    }
+
+    /// Names the time in which something had to happen and did not.
+    #[must_use]
+    pub fn during(mut self, from: Duration, until: Duration) -> Self {
+        self.origin.until = Some(until);
+        self.at(from)
+    }
+
+    /// Names the node that misbehaved.
+    #[must_use]
+    pub fn on(mut self, node: impl fmt::Display) -> Self {
+        self.origin.node = Some(node.to_string());
+        self
+    }
+
+    /// Names the operation with the wrong response. Its end is the moment of the failure, and the
+    /// node that received it is the place.
+    #[must_use]
+    pub fn blaming(mut self, operation: &Operation) -> Self {
+        let node = operation.details.as_ref().map(|details| &details.node);
+        self.origin.node = node.and_then(|node| node.as_text()).map(str::to_owned);
+        self.origin.invocation = Some(operation.invoked.order);
+        let ended = operation.ended.unwrap_or(operation.invoked);
+        self.at(Duration::from_nanos(ended.nanoseconds))
     }
 
     /// Combines the reports of `parts`.
