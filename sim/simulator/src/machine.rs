@@ -41,6 +41,7 @@ pub struct Machine {
     most_tasks: AtomicUsize,
     panics: Mutex<Vec<String>>,
     observer: Arc<dyn Observer>,
+    first_panic: Mutex<Option<Duration>>,
     points: Mutex<Points>,
 }
 
@@ -81,6 +82,7 @@ impl Machine {
             most_tasks: AtomicUsize::new(0),
             panics: Mutex::new(Vec::new()),
             observer,
+            first_panic: Mutex::default(),
             points: Mutex::new(Points::new(seed.labelled("points"))),
         })
     }
@@ -182,6 +184,12 @@ impl Machine {
         guard(&self.panics).clone()
     }
 
+    /// The time of the first panic on the machine.
+    #[must_use]
+    pub fn first_panic(&self) -> Option<Duration> {
+        *guard(&self.first_panic)
+    }
+
     /// Takes the messages of all panics away, for a test that expects one.
     #[must_use]
     pub fn take_panics(&self) -> Vec<String> {
@@ -281,5 +289,6 @@ impl Machine {
             Detail::Text(text.clone()),
         );
         guard(&self.panics).push(text);
+        guard(&self.first_panic).get_or_insert(elapsed);
     }
 }

@@ -8,7 +8,9 @@
 //! `handles` has what a test does to a node or a link. `outage` says what a fault takes away, and
 //! `probing` holds the cluster to the rule of progress. `memory` compares what a node holds in
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
+//! `difference` names the rows in which two states differ.
 
+mod difference;
 mod disaster;
 mod handles;
 mod intruding;
