@@ -103,8 +103,8 @@ pub fn soaks(one: &SoakDocument, other: &SoakDocument) -> Vec<String> {
     let kinds = |soak: &SoakDocument| -> BTreeMap<String, (u64, String)> {
         let failures = soak.failures.iter();
         let named = failures.map(|failure| {
-            let name = format!("{}: {}", failure.cheapest.verdict, failure.kind);
-            (name, (failure.count, failure.cheapest.repeat.clone()))
+            let name = format!("{}: {}", failure.example.verdict, failure.kind);
+            (name, (failure.count, failure.example.repeat.clone()))
         });
         named.collect()
     };

@@ -8,6 +8,7 @@
 //! | [`document`] | [`RunDocument`], everything that is known about a run, as versioned JSON |
 //! | [`soak`] | [`SoakDocument`], the sum of many runs, as versioned JSON |
 //! | [`page`] | documents as HTML files that need no network |
+//! | [`files`] | documents and pages on a disk |
 //! | [`diff`] | where two runs differ first, and what is new in a soak |
 //! | [`trace_events`](mod@trace_events) | a run for viewers of traces |
 //! | [`exit`] | [`Exit`], the status that a program ends with |
@@ -17,6 +18,7 @@
 pub mod diff;
 pub mod document;
 pub mod exit;
+pub mod files;
 pub mod json;
 pub mod page;
 pub mod run;

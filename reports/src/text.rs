@@ -60,7 +60,7 @@ pub fn proof(document: &RunDocument) -> Option<String> {
     for witness in shown.filter(|witness| !is_read || witness.part != Part::Open) {
         let number = witness.operation as usize;
         let part = match witness.part {
-            Part::Wrong => "  <- the wrong answer",
+            Part::Wrong | Part::Blamed => "  <- the wrong answer",
             Part::Wrote => "  <- wrote what was read",
             Part::Replaced => "  <- had replaced it",
             Part::Open => "  <- was open",

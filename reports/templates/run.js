@@ -29,7 +29,7 @@
   const faults = (run.faults ?? []).map(fault => ({ ...fault, to: fault.to ?? run.end }));
   const messages = run.messages ?? [];
   const witnesses = run.finding?.witnesses ?? [];
-  const bad = witnesses.find(witness => witness.part === 'wrong')?.operation ?? -1;
+  const bad = witnesses.find(witness => ['wrong', 'blamed'].includes(witness.part))?.operation ?? -1;
   /** The operation that is shown first. */
   const culprit = bad >= 0 ? bad : witnesses[0]?.operation ?? -1;
   const end = Math.max(1, run.end);
@@ -97,7 +97,7 @@
       const before = states[earlier?.length ? earlier[place[i]] : state[place[i] - 1]];
       return before === after ? `${before}, unchanged` : `${before}, then ${after}`;
     }
-    if (i === bad) return 'no place in any order';
+    if (i === bad) return 'the wrong answer';
     if (ops.outcome[i] === 1) return 'failed, so it changed nothing';
     if (ops.outcome[i] === 2) return 'not in the order: nobody saw an effect';
     if (bad >= 0 && ops.called[i] >= wrongEnd) return 'not judged: it began after the wrong answer';
@@ -127,7 +127,9 @@
   let chosen = -1;
   let pointer = null;
   /** The moment of the failure. */
-  const wrongEnd = bad < 0 ? run.violated ?? null : ops.called[bad] + ops.took[bad];
+  const wrongEnd = run.finding?.at ?? null;
+  /** The end of a wait that lasted too long. */
+  const waitEnd = run.finding?.until ?? null;
   const moments = [...faults.map(fault => fault.from), ...(wrongEnd === null ? [] : [wrongEnd])].sort((a, b) => a - b);
 
   let width = 0;
@@ -253,9 +255,14 @@
     if (wrongEnd !== null) {
       const at = x(wrongEnd);
       const moment = run.clock === 'events' ? clock(wrongEnd) : `${short(wrongEnd, SECOND / 1000)}${UNIT}`;
-      const words = `${moment}: ${bad < 0 ? 'a promise was broken' : 'wrong answer'}`;
+      const what = bad >= 0 ? 'wrong answer' : `${run.finding.check || 'check'} ${run.run.verdict === 'fail' ? 'failed' : 'unknown'}`;
+      const words = `${moment}: ${what}${run.finding.node ? ` on ${run.finding.node}` : ''}`;
       const { y, h } = rows.find(row => row.kind === 'faults');
       box(colour.bad, Math.round(at), top, 1, height - top - 18);
+      if (waitEnd !== null) {
+        box(colour.bad, at, y + h - 2, x(waitEnd) - at, 2);
+        box(colour.bad, Math.round(x(waitEnd)), top, 1, height - top - 18);
+      }
       text(words, at + 5 + wide(words) > width ? at - 5 - wide(words) : at + 5, y + h - 9, colour.bad);
     }
     pen.restore();
@@ -347,13 +354,13 @@
       });
     },
 
-    /** A bar for who leads, a line for who follows, nothing for who is down; a hollow box while the process stands still. */
+    /** A bar for who leads, a line for who follows, nothing for who is down; a hollow box while the process is paused. */
     node(row) {
       const top = row.y + 3;
       const node = nodes[row.node];
       const part = (from, to) =>
         to > view.from && from < view.to && [Math.max(gutter, x(from)), Math.min(width, Math.max(x(to), x(from) + 1))];
-      const pauses = node.troubles.filter(trouble => trouble.of === 'process');
+      const pauses = node.impairments.filter(impairment => impairment.of === 'process');
       node.roles.forEach(({ from, role, term }, i) => {
         const span = part(from, node.roles[i + 1]?.from ?? end);
         if (!span) return;
@@ -366,7 +373,7 @@
         } else if (role === 'follower') box(colour.soft, left, top + 12, right - left, 1);
         else if (fits('down', right - left - 4)) text('down', left + 5, top + 7, colour.soft);
       });
-      for (const { from, to, of, what } of node.troubles) {
+      for (const { from, to, of, what } of node.impairments) {
         const span = part(from, to ?? end);
         if (!span) continue;
         const [left, right] = span;
@@ -647,12 +654,12 @@
       }
       const now = node.roles.findLast(role => role.from <= at);
       const words = { leader: 'leads', follower: 'follows', down: 'is down' }[now?.role] ?? 'not recorded';
-      const troubles = node.troubles.filter(({ from, to }) => from <= at && at < (to ?? end));
+      const impairments = node.impairments.filter(({ from, to }) => from <= at && at < (to ?? end));
       return {
         row,
         what: [
           `${node.name} ${words}${now?.term === undefined ? '' : ` in term ${now.term}`}`,
-          [['at', clock(at)], ...troubles.map(({ of, what }) => [of, what])],
+          [['at', clock(at)], ...impairments.map(({ of, what }) => [of, what])],
         ],
       };
     },
@@ -913,7 +920,7 @@
   }).observe(canvas.parentNode);
 
   if (culprit >= 0) around(culprit);
-  else if (wrongEnd !== null) look(wrongEnd - SECOND, wrongEnd + SECOND);
+  else if (wrongEnd !== null) look(wrongEnd - 2 * SECOND, (waitEnd ?? wrongEnd) + SECOND);
   lay();
   tools();
   follow();

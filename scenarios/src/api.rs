@@ -11,7 +11,7 @@ use quorate_sim::engine::Engine;
 use quorate_sim::faults::Kind;
 use quorate_sim::host::HostId;
 use quorate_sim::seed::Seed;
-use quorate_sim::world::Answer;
+use quorate_sim::world::{Answer, SimulatedTime};
 
 use crate::traffic::{Endpoint, Limits, Settings, Target, Traffic};
 use crate::usage::Usage;
@@ -43,6 +43,7 @@ pub(crate) fn start<E: Engine>(
     span: Span,
     seed: Seed,
 ) -> Answer<Result<History, String>> {
+    let now = cluster.world().now();
     let options = cluster.options();
     let endpoint = |node: HostId| Endpoint {
         name: node.to_string(),
@@ -60,6 +61,7 @@ pub(crate) fn start<E: Engine>(
         // Several faults of one clock may overlap.
         drift_per_million: (!jumps).then(|| 3 * u64::from(options.drift().unsigned_abs())),
         election_timeout: Timing::new(options.heartbeat).election().1,
+        now,
     };
     let preparing = Traffic::prepare(target, settings, seed.labelled("workload").number());
     let prepared = cluster

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_jepsen_style::history::{History, Moment};
 use quorate_reports::RunDocument;
 use quorate_reports::document::{Fault, LogLine};
 use quorate_sim::seed::Seed;
@@ -23,8 +22,8 @@ const SILENT: [&str; 4] = [
 /// The document of a run whose recording holds every event.
 #[must_use]
 pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
-    let history = since(&run.history, run.asked_since);
-    let mut document = RunDocument::new(run.report.clone()).judged(&history, &run.judged);
+    let history = &run.history;
+    let mut document = RunDocument::new(run.report.clone()).judged(history, &run.judged);
     if run.history.is_empty() {
         // The clients did not come back with what they had recorded.
         document.operations = None;
@@ -32,9 +31,9 @@ pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
         .workload
         .usage()
         .requests
-        .and_then(|_| order(&history))
+        .and_then(|_| order(history))
     {
-        document = document.ordered(&history, &run.judged, &order);
+        document = document.ordered(history, &run.judged, &order);
     }
     let logged = run.log.iter().map(|line| LogLine {
         at: micros(line.time),
@@ -72,23 +71,6 @@ pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The history with its times counted from the beginning of the world.
-fn since(history: &History, begun: Duration) -> History {
-    let begun = u64::try_from(begun.as_nanos()).unwrap_or(u64::MAX);
-    let later = |moment: Moment| Moment {
-        nanoseconds: moment.nanoseconds.saturating_add(begun),
-        ..moment
-    };
-    let operations = history.operations().iter().cloned();
-    operations
-        .map(|mut operation| {
-            operation.invoked = later(operation.invoked);
-            operation.ended = operation.ended.map(later);
-            operation
-        })
-        .collect()
 }
 
 #[cfg(test)]

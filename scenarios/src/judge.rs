@@ -3,12 +3,16 @@
 //! The worst part of the verdict decides. `invariants` and `liveness` are about the cluster.
 //! `history` is about what clients saw. `coverage` checks that the run has shown something. If
 //! there were watchers, `watches` is about them.
+//!
+//! Each part that does not pass names its moment on the clock of the trace, and its node if it has
+//! one. The page of the run marks that moment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_jepsen_style::check::replay::Recording;
 use quorate_jepsen_style::check::{Report, Verdict};
-use quorate_jepsen_style::history::{History, Outcome};
+use quorate_jepsen_style::history::{History, Moment, Outcome};
 use quorate_reports::{Counts, RunDocument, RunReport, text};
 use quorate_sim::progress::Stall;
 use quorate_sim::seed::Seed;
@@ -18,15 +22,22 @@ use crate::scenario::Scenario;
 use crate::serving::liveness;
 use crate::watching::{self, Watched};
 
+/// How many failed requests are shown when no request of their kind succeeded.
+const LAST_ATTEMPTS: usize = 5;
+/// How many broken invariants and panics are listed.
+const MOST_BREACHES: usize = 20;
+
 /// The facts by which a run is judged.
 #[derive(Debug, Clone)]
 pub struct Evidence {
     /// The requests and answers of all clients, or why there are none.
     pub history: Result<History, String>,
-    /// The findings of the invariants.
-    pub findings: Vec<String>,
-    /// The panics of all nodes.
-    pub panics: Vec<String>,
+    /// The broken invariants and the panics, in the order of time.
+    pub breaches: Vec<Report>,
+    /// When clients began to ask.
+    pub asked_since: Duration,
+    /// When the run ended.
+    pub ended: Duration,
     /// Why the cluster did not converge, if it did not.
     pub stuck: Option<String>,
     /// The first time that nodes did not serve, although a quorum was able to.
@@ -51,8 +62,9 @@ impl Evidence {
     pub fn of(history: Result<History, String>, stuck: Option<String>) -> Self {
         Self {
             history,
-            findings: Vec::new(),
-            panics: Vec::new(),
+            breaches: Vec::new(),
+            asked_since: Duration::ZERO,
+            ended: Duration::ZERO,
             stuck,
             stall: None,
             lost_quorum: false,
@@ -62,6 +74,33 @@ impl Evidence {
             fired: BTreeMap::new(),
             told: BTreeMap::new(),
         }
+    }
+
+    /// Moves all times of the history to the clock of the trace. The history began at `begun`.
+    #[must_use]
+    pub fn on_world_clock(mut self, begun: Duration) -> Self {
+        let offset = u64::try_from(begun.as_nanos()).unwrap_or(u64::MAX);
+        let later = |moment: Moment| Moment {
+            nanoseconds: moment.nanoseconds.saturating_add(offset),
+            ..moment
+        };
+        self.history = self.history.map(|history| {
+            // The clients of the whole API count on the clock of the trace by themselves.
+            if Recording::is_in(&history) {
+                return history;
+            }
+            let operations = history.into_operations().into_iter();
+            operations
+                .map(|mut operation| {
+                    operation.invoked = later(operation.invoked);
+                    operation.ended = operation.ended.map(later);
+                    operation
+                })
+                .collect()
+        });
+        self.calm_since += begun;
+        self.asked_since = begun;
+        self
     }
 }
 
@@ -87,10 +126,14 @@ pub fn counts(history: &History) -> Counts {
 pub fn judge(scenario: &Scenario, seed: Seed, evidence: &Evidence) -> Report {
     let mut parts = vec![
         ("invariants", invariants(evidence)),
-        ("liveness", liveness(scenario, evidence)),
+        (
+            "liveness",
+            after_the_heal(liveness(scenario, evidence), evidence),
+        ),
     ];
     if let Some(watched) = &evidence.watched {
-        parts.push(("watches", watching::judge(watched)));
+        let judged = watching::judge(watched, evidence.asked_since);
+        parts.push(("watches", after_the_heal(judged, evidence)));
     }
     let missing = match &evidence.history {
         Ok(history) => {
@@ -105,6 +148,16 @@ pub fn judge(scenario: &Scenario, seed: Seed, evidence: &Evidence) -> Report {
     let report = Report::over(parts.map(|(name, part)| (name.to_owned(), part)).collect());
     match missing {
         Some(reason) if report.verdict != Verdict::Fail => Report::not_run(reason.clone()),
+        _ => report,
+    }
+}
+
+/// Gives a report that names no moment the time from the heal to the end of the run.
+fn after_the_heal(report: Report, evidence: &Evidence) -> Report {
+    match report.origin.at {
+        None if report.verdict != Verdict::Pass => {
+            report.during(evidence.calm_since, evidence.ended)
+        }
         _ => report,
     }
 }
@@ -140,17 +193,23 @@ fn proof(report: &Report, history: &History) -> Option<Vec<String>> {
     Some(said.lines().map(str::to_owned).collect())
 }
 
+/// Fails with the first breach, because later ones often only follow from it.
 fn invariants(evidence: &Evidence) -> Report {
-    let lines: Vec<String> = evidence
-        .findings
-        .iter()
-        .chain(&evidence.panics)
-        .cloned()
-        .collect();
-    match lines.first() {
-        None => Report::pass(),
-        // Later findings are often only consequences of the first.
-        Some(first) => Report::fail(first.clone()).with_witness(lines),
+    let Some(first) = evidence.breaches.first() else {
+        return Report::pass();
+    };
+    let line = |breach: &Report| {
+        let seconds = breach.origin.at.unwrap_or_default().as_secs_f64();
+        let node = breach.origin.node.as_deref().unwrap_or("no node");
+        format!("at {seconds:.6} on {node}: {}", breach.reason)
+    };
+    let listed = evidence.breaches.iter().take(MOST_BREACHES);
+    let lines = listed.flat_map(|breach| [vec![line(breach)], breach.witness.clone()].concat());
+    let more = evidence.breaches.len().saturating_sub(MOST_BREACHES);
+    let more = (more > 0).then(|| format!("and {more} more"));
+    Report {
+        witness: lines.chain(more).collect(),
+        ..first.clone()
     }
 }
 
@@ -166,21 +225,36 @@ fn coverage(scenario: &Scenario, seed: Seed, history: &History, evidence: &Evide
         let is_unlimited = scenario.workload.operations.is_none();
         functions.find(|function| is_unlimited && !is_answered(function, moment))
     };
+    let unanswered = |function: &str, when: &str, since| {
+        let tried = history
+            .clients()
+            .filter(|one| one.function.as_str() == function);
+        let mut lines: Vec<String> = tried.map(|one| format!("{one}: {}", one.error())).collect();
+        lines.drain(..lines.len().saturating_sub(LAST_ATTEMPTS));
+        Report::unknown(format!("no {function} was {when}"))
+            .during(since, evidence.ended)
+            .with_witness(lines)
+    };
     if let Some(function) = unanswered_since(Duration::ZERO) {
-        return Report::unknown(format!("no {function} was ever answered"));
+        return unanswered(function, "ever answered", evidence.asked_since);
     }
     // `liveness` judges a cluster that did not converge. It may be right to answer nothing.
     if evidence.stuck.is_none()
         && let Some(function) = unanswered_since(evidence.calm_since)
     {
-        return Report::unknown(format!("no {function} was answered after the heal"));
+        return unanswered(function, "answered after the heal", evidence.calm_since);
     }
     let count = |name: &str| {
         let counted = evidence.fired.get(name).or(evidence.told.get(name));
         counted.copied().unwrap_or(0)
     };
     let not_shown = scenario.not_shown(seed, count);
-    not_shown.map_or_else(Report::pass, Report::unknown)
+    not_shown.map_or_else(Report::pass, |reason| {
+        let marks = scenario.marks(seed).join(", ");
+        Report::unknown(reason)
+            .during(evidence.asked_since, evidence.calm_since)
+            .with_witness([format!("the faults that count: {marks}")])
+    })
 }
 
 #[cfg(test)]
@@ -277,7 +351,7 @@ mod tests {
         };
         assert_eq!(verdict("crash", &lost), Verdict::NotRun);
         let broken = Evidence {
-            findings: vec!["one leader".to_owned()],
+            breaches: vec![Report::fail("one leader")],
             ..lost
         };
         let report = judge(find("crash").unwrap(), SEED, &broken);
@@ -388,16 +462,14 @@ mod tests {
 
     #[test]
     fn broken_invariant_panic_and_standstill_each_fail() {
-        let findings = vec!["one leader".to_owned()];
-        let panics = findings.clone();
         let stuck = Some("n1 knows no leader".to_owned());
         for broken in [
             Evidence {
-                findings,
+                breaches: vec![Report::fail("one leader")],
                 ..evidence(GOOD)
             },
             Evidence {
-                panics,
+                breaches: vec![Report::fail("n1 panicked")],
                 ..evidence(GOOD)
             },
             Evidence {

@@ -1,14 +1,14 @@
 //! Nodes and faults of a run, read from its trace, and what the nodes logged.
 //!
-//! The trace has the beginning and the end of every fault. The end of a trouble of a disk, a clock
-//! or a processor names the number of the trouble. Any other end is matched with the oldest
-//! beginning that fits. Faults of no single machine ([`OF_THE_WORLD`]) are shown as moments.
+//! The trace has the beginning and the end of every fault. The end of an impairment of a disk, a
+//! clock or a processor names the number of the impairment. Any other end is matched with the
+//! oldest beginning that fits. Faults of no single machine ([`OF_THE_WORLD`]) are shown as moments.
 
 use std::collections::BTreeMap;
 
-use quorate_reports::document::{Fault, LogLine, Node, Role, Span, Trouble, TroubleOf};
+use quorate_reports::document::{Component, Fault, Impairment, LogLine, Node, Role, Span};
 
-/// Events that end a trouble of a disk, a clock or a processor.
+/// Events that end an impairment of a disk, a clock or a processor.
 const OVER: [&str; 3] = ["disk-over", "clock-over", "machine-over"];
 
 /// Nodes count from 1; the machine of the clients has a number that no node gets.
@@ -94,11 +94,11 @@ struct Known {
     node: Node,
     /// The number of the node in the cluster, which votes contain.
     id: Option<u64>,
-    /// The fault that stopped the node, and the fault and the trouble of its pause.
+    /// The fault that stopped the node, and the fault and the impairment of its pause.
     down: Option<usize>,
     paused: Option<(usize, usize)>,
-    /// Troubles of the disk and the clocks that have not ended: how the trace names each, with the
-    /// fault and the trouble.
+    /// Impairments of the disk and the clocks that have not ended: how the trace names each, with
+    /// the fault and the impairment.
     open: Vec<(String, usize, usize)>,
 }
 
@@ -108,7 +108,7 @@ impl Known {
             node: Node {
                 name: format!("n{number}"),
                 roles: Vec::new(),
-                troubles: Vec::new(),
+                impairments: Vec::new(),
             },
             id: None,
             down: None,
@@ -124,15 +124,15 @@ impl Known {
         }
     }
 
-    /// Begins a trouble and answers its place.
-    fn suffers(&mut self, from: u64, of: TroubleOf, what: &str) -> usize {
-        self.node.troubles.push(Trouble {
+    /// Begins an impairment and answers its place.
+    fn suffers(&mut self, from: u64, of: Component, what: &str) -> usize {
+        self.node.impairments.push(Impairment {
             from,
             to: None,
             of,
             what: what.to_owned(),
         });
-        self.node.troubles.len() - 1
+        self.node.impairments.len() - 1
     }
 
     fn leads(&self) -> Option<u64> {
@@ -214,14 +214,16 @@ impl Lanes {
             }
             "crash" | "kill" | "power-lost" => {
                 known.becomes(at, Role::Down, None);
+                // The next process of the machine is not paused.
+                self.resume(known, at);
                 if known.down.is_none() {
                     known.down = Some(self.begin(at, format!("{} {name}", event.kind)));
                 }
             }
-            "pause" => {
+            "pause" if known.paused.is_none() => {
                 let fault = self.begin(at, format!("pause {name}"));
-                let trouble = known.suffers(at, TroubleOf::Process, "stands still");
-                known.paused = Some((fault, trouble));
+                let impairment = known.suffers(at, Component::Process, "paused");
+                known.paused = Some((fault, impairment));
             }
             "resume" => self.resume(known, at),
             "log-opened" => known.id = event.number("node"),
@@ -233,9 +235,11 @@ impl Lanes {
                 }
             }
             kind if OVER.contains(&kind) => self.relieve(known, at, Some(event.detail)),
-            kind if kind.starts_with("disk-") => self.trouble(known, event, TroubleOf::Disk),
-            kind if kind.starts_with("clock-") => self.trouble(known, event, TroubleOf::Clock),
-            kind if kind.starts_with("machine-") => self.trouble(known, event, TroubleOf::Process),
+            kind if kind.starts_with("disk-") => self.impairment(known, event, Component::Disk),
+            kind if kind.starts_with("clock-") => self.impairment(known, event, Component::Clock),
+            kind if kind.starts_with("machine-") => {
+                self.impairment(known, event, Component::Process);
+            }
             _ => {}
         }
         // A page shows faults between the lines of a log by itself.
@@ -254,27 +258,27 @@ impl Lanes {
         }
     }
 
-    /// Begins a trouble of a disk or a clock.
-    fn trouble(&mut self, known: &mut Known, event: &Event<'_>, of: TroubleOf) {
+    /// Begins an impairment of a disk or a clock.
+    fn impairment(&mut self, known: &mut Known, event: &Event<'_>, of: Component) {
         let fault = self.begin(event.at, format!("{} {}", event.kind, known.node.name));
-        let trouble = known.suffers(event.at, of, event.kind);
+        let impairment = known.suffers(event.at, of, event.kind);
         let named = event.detail.split_whitespace().last();
-        if let Some(named) = named.filter(|word| word.contains("TroubleId(")) {
-            known.open.push((named.to_owned(), fault, trouble));
+        if let Some(named) = named.filter(|word| word.contains("ImpairmentId(")) {
+            known.open.push((named.to_owned(), fault, impairment));
             return;
         }
         let end = event.at + event.number("micros").unwrap_or(0);
         self.end(Some(fault), end);
-        known.node.troubles[trouble].to = Some(end);
+        known.node.impairments[impairment].to = Some(end);
     }
 
-    /// Ends the trouble that the trace calls `named`, or all of them.
+    /// Ends the impairment that the trace calls `named`, or all of them.
     fn relieve(&mut self, known: &mut Known, at: u64, named: Option<&str>) {
         let named = named.map(str::trim);
         let is_over = |open: &mut (String, usize, usize)| named.is_none_or(|named| open.0 == named);
-        for (_, fault, trouble) in known.open.extract_if(.., is_over) {
+        for (_, fault, impairment) in known.open.extract_if(.., is_over) {
             self.faults[fault].to = Some(at);
-            known.node.troubles[trouble].to = Some(at);
+            known.node.impairments[impairment].to = Some(at);
         }
     }
 
@@ -317,9 +321,9 @@ impl Lanes {
     }
 
     fn resume(&mut self, known: &mut Known, at: u64) {
-        if let Some((fault, trouble)) = known.paused.take() {
+        if let Some((fault, impairment)) = known.paused.take() {
             self.end(Some(fault), at);
-            known.node.troubles[trouble].to = Some(at);
+            known.node.impairments[impairment].to = Some(at);
         }
     }
 
@@ -380,17 +384,29 @@ mod tests {
    2.000000000      32 world mend 1
    2.100000000      33 n1 pause 
    2.200000000      34 world heal 0
-   2.300000000      35 n1 disk-slow Slow(HostId(1), DiskSpeed { read: 1µs }) TroubleId(1)
-   2.400000000      35 n1 disk-full Full(HostId(1), 9) TroubleId(2)
-   2.500000000      35 n1 disk-over TroubleId(1)
+   2.300000000      35 n1 disk-slow Slow(HostId(1), DiskSpeed { read: 1µs }) ImpairmentId(1)
+   2.400000000      35 n1 disk-full Full(HostId(1), 9) ImpairmentId(2)
+   2.500000000      35 n1 disk-over ImpairmentId(1)
    2.600000000      35 n1 disk-stalled Stalled(HostId(1)) micros: 50000
-   2.700000000      35 n1 clock-jump Jump(HostId(1), 5s) ClockTroubleId(1)
+   2.700000000      35 n1 clock-jump Jump(HostId(1), 5s) ClockImpairmentId(1)
    2.800000000      34 world heal 0
    2.800000000      36 world liar-comes for 4s: Liar(Liar { is_worker: true })
-   2.810000000      37 n1 machine-slow SlowMachine { host: HostId(1) } ProcessorTroubleId(1)
-   2.900000000      38 n1 machine-over ProcessorTroubleId(1)
+   2.810000000      37 n1 machine-slow SlowMachine { host: HostId(1) } ProcessorImpairmentId(1)
+   2.900000000      38 n1 machine-over ProcessorImpairmentId(1)
    3.000000000      35 n1 crash Nothing
    4.000000000      36 n1 start 0";
+
+    #[test]
+    fn pause_ends_when_the_process_crashes() {
+        let trace = [
+            "1.000000000 1 n1 pause ",
+            "2.000000000 2 n1 crash Nothing",
+            "9.000000000 3 world heal 0",
+        ];
+        let lanes = Lanes::of(trace, Vec::new());
+        assert_eq!(lanes.nodes[0].impairments[0].to, Some(2_000_000));
+        assert_eq!(lanes.faults[0].to, Some(2_000_000));
+    }
 
     #[test]
     fn roles_and_faults_are_read_from_a_trace() {
@@ -418,7 +434,7 @@ mod tests {
                 (4_000_000, Role::Follower, None),
             ]
         );
-        assert_eq!(node.troubles[0].to, Some(2_200_000));
+        assert_eq!(node.impairments[0].to, Some(2_200_000));
         assert_eq!(lanes.healed, Some(2_800_000));
         let faults: Vec<(&str, Option<u64>)> = lanes
             .faults

@@ -19,10 +19,11 @@
 //! | [`calm`] | the part of a run after the disturbance |
 //! | [`run`](mod@run) | one run: build, disturb, converge, judge, report |
 //! | [`judge`] | the verdict over a run |
+//! | [`breach`] | broken invariants and panics, each with its node and its time |
 //! | [`serving`] | the verdict on liveness |
 //! | [`shrink`] | makes a failing run small |
 //! | [`coverage`] | what many runs together have tested |
-//! | [`soak`] | many runs, and the sum of their reports |
+//! | [`soak`] | the runs of a soak: scenarios by weight, seeds by shard |
 //! | [`document`](mod@document) | everything that is known about a run, for its page |
 //! | [`lanes`] | nodes and faults of a run, read from its trace |
 //! | [`engine`] | the engines by name |
@@ -33,6 +34,7 @@
 
 pub mod api;
 pub mod archive;
+pub mod breach;
 pub mod calm;
 pub mod catalog;
 pub mod client;

@@ -99,7 +99,8 @@ fn judge(history: &History, _: Duration) -> Report {
     };
     if let Some(operation) = history.clients().find(has_no_key) {
         return Report::fail("a client got the lock, and its lease had ended")
-            .with_witness([operation.to_string()]);
+            .with_witness([operation.to_string()])
+            .blaming(operation);
     }
     let lock = FencedLock {
         holders: Holders::MayOverlap,

@@ -19,6 +19,7 @@ use quorate_sim::seed::Seed;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{SimulatedTime, SimulatedWorld, simulate};
 
+use crate::breach::{breaches, standing};
 use crate::clients::Clients;
 use crate::disturb::disturb;
 use crate::engine::EngineName;
@@ -36,7 +37,7 @@ const ROLE_CHANGED: &str = "role-changed";
 pub struct Run {
     /// The report.
     pub report: RunReport,
-    /// The requests and answers of all clients. Times count from [`Run::asked_since`].
+    /// The requests and answers of all clients. Times are on the clock of the trace.
     pub history: History,
     /// The moment at which clients began to ask.
     pub asked_since: Duration,
@@ -217,7 +218,7 @@ fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E
     }
     observe(&mut cluster, &mut evidence);
     Lived {
-        evidence,
+        evidence: evidence.on_world_clock(asked_since),
         asked_since,
         injected,
     }
@@ -225,16 +226,11 @@ fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E
 
 /// Adds to the evidence what the world has seen.
 fn observe<E: Engine>(cluster: &mut Cluster<'_, E>, evidence: &mut Evidence) {
+    evidence.ended = cluster.world().now();
     if evidence.stuck.is_some() {
-        evidence.standing = cluster.describe();
+        evidence.standing = standing(cluster);
     }
-    let (findings, panics) = cluster.findings();
-    let findings = findings.iter().map(ToString::to_string);
-    evidence.findings = findings.chain(cluster.crowded()).collect();
-    let panics = panics.iter();
-    evidence.panics = panics
-        .map(|(host, text)| format!("{host} panicked: {text}"))
-        .collect();
+    evidence.breaches = breaches(cluster);
     let owned = |(name, times): (&str, u64)| (name.to_owned(), times);
     let world = cluster.world();
     evidence.fired.extend(world.fired().into_iter().map(owned));

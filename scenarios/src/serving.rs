@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::history::{History, Operation};
 
+use crate::breach::naming_a_node;
 use crate::calm::is_answered_since;
 use crate::judge::Evidence;
 use crate::scenario::{Expect, Scenario};
@@ -18,7 +19,15 @@ pub fn liveness(scenario: &Scenario, evidence: &Evidence) -> Report {
         (None, Expect::Refusal) => not_refused(evidence),
     };
     failure.map_or_else(Report::pass, |reason| {
-        Report::fail(reason).with_witness(evidence.standing.lines().map(str::to_owned))
+        let report = match &evidence.stall {
+            None => naming_a_node(reason),
+            Some(stall) => {
+                let mut report = Report::fail(reason).during(stall.from, stall.until);
+                report.origin.node = stall.node.map(|node| node.to_string());
+                report
+            }
+        };
+        report.with_witness(evidence.standing.lines().map(str::to_owned))
     })
 }
 

@@ -1,195 +1,214 @@
-//! Many runs, and the sum of their reports.
+//! The runs of a soak: which scenario, seed and engine come next.
 
-use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::ops::Range;
+use std::str::FromStr;
 
-use quorate_reports::{Counts, Exit, RunReport, Verdict};
-use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 
 use crate::engine::EngineName;
-use crate::scenario::Scenario;
 
-/// The runs of a soak.
+/// The CPU seconds that a run is taken to cost until its scenario has been measured.
+const GUESSED_COST: f64 = 1.0;
+/// The least cost of a run in CPU seconds. A scenario whose runs cannot even start would otherwise
+/// get all the time.
+const LEAST_COST: f64 = 0.05;
+
+/// One of several processes that share the seeds of a soak. It takes the seeds that leave the
+/// remainder `index` when they are divided by `of`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shard {
+    /// The number of the shard, from 0.
+    pub index: u32,
+    /// The number of all shards.
+    pub of: NonZeroU32,
+}
+
+impl FromStr for Shard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = || {
+            let (index, of) = text.split_once('/')?;
+            let (index, of): (u32, NonZeroU32) = (index.parse().ok()?, of.parse().ok()?);
+            (index < of.get()).then_some(Self { index, of })
+        };
+        parsed().ok_or_else(|| format!("{text:?} is not a shard; four shards are 0/4 to 3/4"))
+    }
+}
+
+/// How scenarios take turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    /// Each scenario runs a seed before any runs the next one. The order never varies.
+    Seeds,
+    /// Each scenario gets CPU time in proportion to its weight.
+    Time,
+}
+
+/// A run of a soak.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Turn {
+    /// The place of the scenario among the weights of the [`Rota`].
+    pub scenario: usize,
+    /// The seed.
+    pub seed: Seed,
+    /// The engine.
+    pub world: EngineName,
+}
+
+/// Yields the runs of a soak. Each scenario runs the seeds of the shard in order, and each seed in
+/// all engines.
 #[derive(Debug, Clone)]
-pub struct Soak {
-    /// The scenario.
-    pub scenario: &'static Scenario,
-    /// The seeds.
-    pub seeds: Range<u64>,
-    /// The engines. Each seed is run over all of them.
-    pub worlds: Vec<EngineName>,
-    /// Whether the soak ends with the first run that does not pass.
-    pub until_found: bool,
+pub struct Rota {
+    accounts: Vec<Account>,
+    sharing: Sharing,
+    /// The first seed of the shard.
+    first: u64,
+    /// The distance between two seeds of the shard.
+    step: u64,
+    /// The number of runs that each scenario has at most.
+    each: u64,
+    worlds: Vec<EngineName>,
 }
 
-impl Soak {
-    /// All runs, in the order in which they are reported.
-    pub fn runs(&self) -> impl Iterator<Item = (Seed, EngineName)> + Send + use<> {
-        let worlds = self.worlds.clone();
-        let of_seed = move |seed| worlds.clone().into_iter().map(move |world| (seed, world));
-        self.seeds.clone().map(Seed::new).flat_map(of_seed)
-    }
-
-    /// The number of runs.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        (self.seeds.end - self.seeds.start) * self.worlds.len() as u64
-    }
-}
-
-/// The sum of many reports.
+/// What a scenario has used so far.
 #[derive(Debug, Clone, Default)]
-pub struct Tally {
-    verdicts: BTreeMap<Verdict, u64>,
-    operations: Counts,
-    faults: BTreeMap<String, u64>,
-    recoveries: BTreeMap<String, u64>,
-    simulated_seconds: f64,
+struct Account {
+    weight: u32,
+    started: u64,
+    ended: u64,
     cpu_seconds: f64,
 }
 
-impl Tally {
-    /// Notes which faults may strike in a run with these options, so that those that never do can
-    /// be named.
-    pub fn expect(&mut self, options: &Options) {
-        for name in options.strikes() {
-            self.faults.entry(name.to_owned()).or_default();
+impl Account {
+    /// The CPU time of all started runs for each unit of weight. Runs that have not ended count
+    /// with the mean cost.
+    fn share(&self) -> f64 {
+        let cost = match self.ended {
+            0 => GUESSED_COST,
+            ended => self.cpu_seconds / ended as f64,
+        };
+        self.started as f64 * cost / f64::from(self.weight.max(1))
+    }
+}
+
+impl Rota {
+    /// The runs of scenarios with these weights. A weight of 0 counts as 1.
+    #[must_use]
+    pub fn new(
+        weights: impl IntoIterator<Item = u32>,
+        sharing: Sharing,
+        seeds: &Range<u64>,
+        shard: Shard,
+        worlds: Vec<EngineName>,
+    ) -> Self {
+        let step = u64::from(shard.of.get());
+        let skipped = (u64::from(shard.index) + step - seeds.start % step) % step;
+        let first = seeds.start.saturating_add(skipped);
+        let count = seeds.end.saturating_sub(first).div_ceil(step);
+        let account = |weight| Account {
+            weight,
+            ..Account::default()
+        };
+        Self {
+            accounts: weights.into_iter().map(account).collect(),
+            sharing,
+            first,
+            step,
+            each: count.saturating_mul(worlds.len() as u64),
+            worlds,
         }
     }
 
-    /// The faults that might have struck and never did.
-    pub fn silent(&self) -> impl Iterator<Item = &str> {
-        let never = self.faults.iter().filter(|(_, times)| **times == 0);
-        never.map(|(name, _)| name.as_str())
-    }
-
-    /// Adds the report of a run.
-    pub fn add(&mut self, report: &RunReport) {
-        *self.verdicts.entry(report.verdict).or_default() += 1;
-        self.operations.ok += report.operations.ok;
-        self.operations.failed += report.operations.failed;
-        self.operations.unknown += report.operations.unknown;
-        self.simulated_seconds += report.simulated_seconds;
-        self.cpu_seconds += report.cpu_seconds;
-        let sums = [
-            (&mut self.faults, &report.faults),
-            (&mut self.recoveries, &report.recoveries),
-        ];
-        for (sum, counts) in sums {
-            for (name, times) in counts {
-                *sum.entry(name.clone()).or_default() += times;
-            }
-        }
-    }
-
-    /// The number of runs so far.
+    /// The number of all runs, if nothing ends the soak earlier.
     #[must_use]
     pub fn runs(&self) -> u64 {
-        self.verdicts.values().sum()
+        self.each.saturating_mul(self.accounts.len() as u64)
     }
 
-    fn count(&self, verdict: Verdict) -> u64 {
-        self.verdicts.get(&verdict).copied().unwrap_or(0)
+    /// Notes the cost of a run that has ended.
+    pub fn charge(&mut self, turn: Turn, cpu_seconds: f64) {
+        let account = &mut self.accounts[turn.scenario];
+        account.ended += 1;
+        account.cpu_seconds += cpu_seconds.max(LEAST_COST);
     }
+}
 
-    /// The exit status of the soak. A bug is worse than a failure of the harness, and that is worse
-    /// than an unknown verdict. A soak without runs does not pass.
-    #[must_use]
-    pub fn exit(&self) -> Exit {
-        let worst = [Verdict::Fail, Verdict::NotRun, Verdict::Unknown];
-        let found = worst.into_iter().find(|verdict| self.count(*verdict) > 0);
-        let all_well = self.count(Verdict::Pass) > 0;
-        found.map_or(
-            if all_well { Exit::Pass } else { Exit::Unknown },
-            Exit::from,
-        )
-    }
+impl Iterator for Rota {
+    type Item = Turn;
 
-    /// The sums as one line of JSON.
-    #[must_use]
-    pub fn line(&self) -> String {
-        let list = |counts: &BTreeMap<String, u64>| {
-            let items = counts
-                .iter()
-                .map(|(name, times)| format!("\"{name}\":{times}"));
-            items.collect::<Vec<_>>().join(",")
+    fn next(&mut self) -> Option<Turn> {
+        let (sharing, each, worlds) = (self.sharing, self.each, self.worlds.len() as u64);
+        let used = |account: &Account| match sharing {
+            Sharing::Seeds => (account.started / worlds) as f64,
+            Sharing::Time => account.share(),
         };
-        let Counts {
-            ok,
-            failed,
-            unknown,
-        } = self.operations;
-        format!(
-            "{{\"runs\":{},\"pass\":{},\"fail\":{},\"unknown\":{},\"not_run\":{},\"simulated_seconds\":{:.0},\"cpu_seconds\":{:.1},\
-             \"operations\":{{\"ok\":{ok},\"failed\":{failed},\"unknown\":{unknown}}},\"faults\":{{{}}},\"recoveries\":{{{}}}}}",
-            self.runs(),
-            self.count(Verdict::Pass),
-            self.count(Verdict::Fail),
-            self.count(Verdict::Unknown),
-            self.count(Verdict::NotRun),
-            self.simulated_seconds,
-            self.cpu_seconds,
-            list(&self.faults),
-            list(&self.recoveries)
-        )
+        let accounts = self.accounts.iter_mut().enumerate();
+        let (scenario, account) = accounts
+            .filter(|(_, account)| account.started < each)
+            .min_by(|(_, one), (_, other)| used(one).total_cmp(&used(other)))?;
+        let number = account.started;
+        account.started += 1;
+        Some(Turn {
+            scenario,
+            seed: Seed::new(self.first + number / worlds * self.step),
+            world: self.worlds[(number % worlds) as usize],
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::find;
-    use crate::run::not_run;
+
+    fn rota(weights: &[u32], sharing: Sharing, seeds: Range<u64>, shard: &str) -> Rota {
+        let (shard, worlds) = (shard.parse().unwrap(), EngineName::ALL.to_vec());
+        Rota::new(weights.iter().copied(), sharing, &seeds, shard, worlds)
+    }
 
     #[test]
-    fn every_seed_runs_in_every_world() {
-        let soak = Soak {
-            scenario: find("smoke").unwrap(),
-            seeds: 1..3,
-            worlds: EngineName::ALL.to_vec(),
-            until_found: false,
+    fn every_seed_runs_in_every_scenario_and_every_world() {
+        let rota = rota(&[1, 9], Sharing::Seeds, 1..3, "0/1");
+        assert_eq!(rota.runs(), 8);
+        let in_both = |(scenario, seed)| {
+            let seed = Seed::new(seed);
+            EngineName::ALL.map(|world| Turn {
+                scenario,
+                seed,
+                world,
+            })
         };
-        let runs: Vec<_> = soak.runs().collect();
-        let in_both = |seed| EngineName::ALL.map(|world| (Seed::new(seed), world));
-        assert_eq!(runs, [in_both(1), in_both(2)].concat());
-        assert_eq!(soak.count(), 4);
+        let expected = [(0, 1), (1, 1), (0, 2), (1, 2)].map(in_both).concat();
+        assert_eq!(rota.collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn what_might_strike_and_does_not_is_told() {
-        let options = find("crash").unwrap().options(Seed::new(1));
-        let mut tally = Tally::default();
-        tally.expect(&options);
-        assert!(options.buggify && tally.silent().any(|name| name == "buggify/log.written"));
-        assert!(tally.line().contains(r#""disk-fuse-blown":0"#));
-        tally.faults.insert("disk-fuse-blown".to_owned(), 1);
-        assert!(!tally.silent().any(|name| name == "disk-fuse-blown"));
-        assert!(tally.silent().any(|name| name == "crash"));
-    }
-
-    #[test]
-    fn worst_verdict_is_the_exit_and_nothing_is_no_pass() {
-        let mut tally = Tally::default();
-        assert_eq!(tally.exit(), Exit::Unknown);
-        let (smoke, seed) = (find("smoke").unwrap(), Seed::new(1));
-        let mut report = not_run(smoke, seed, EngineName::Madsim, String::new());
-        for (verdict, exit) in [
-            (Verdict::Pass, Exit::Pass),
-            (Verdict::Unknown, Exit::Unknown),
-            (Verdict::NotRun, Exit::Harness),
-            (Verdict::Fail, Exit::Bug),
-            (Verdict::Unknown, Exit::Bug),
-        ] {
-            report.verdict = verdict;
-            tally.add(&report);
-            assert_eq!(tally.exit(), exit);
+    fn shards_share_the_seeds_without_gap_or_overlap() {
+        let seeds = |shard| -> Vec<u64> {
+            let turns = rota(&[1], Sharing::Seeds, 5..12, shard).step_by(2);
+            turns.map(|turn| turn.seed.number()).collect()
+        };
+        assert_eq!(seeds("0/3"), [6, 9]);
+        assert_eq!(seeds("1/3"), [7, 10]);
+        assert_eq!(seeds("2/3"), [5, 8, 11]);
+        assert!(seeds("3/20").is_empty());
+        for wrong in ["3/3", "0/0", "1", "a/b"] {
+            assert!(wrong.parse::<Shard>().is_err(), "{wrong}");
         }
-        assert_eq!(tally.runs(), 5);
-        assert!(
-            tally
-                .line()
-                .starts_with(r#"{"runs":5,"pass":1,"fail":1,"unknown":2,"not_run":1,"#)
-        );
+    }
+
+    #[test]
+    fn time_is_shared_by_weight_whatever_a_run_costs() {
+        let mut rota = rota(&[1, 1, 4], Sharing::Time, 0..u64::MAX, "0/1");
+        let (costs, mut spent) = ([0.25, 2.0, 1.0], [0.0_f64; 3]);
+        while spent.iter().sum::<f64>() < 600.0 {
+            let turn = rota.next().unwrap();
+            spent[turn.scenario] += costs[turn.scenario];
+            rota.charge(turn, costs[turn.scenario]);
+        }
+        for (spent, share) in spent.into_iter().zip([100.0, 100.0, 400.0]) {
+            assert!((spent - share).abs() < 5.0, "{spent} instead of {share}");
+        }
     }
 }

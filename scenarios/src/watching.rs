@@ -23,7 +23,7 @@ use quorate::proto::etcdserverpb::{
     RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use quorate::proto::mvccpb::{Event, event::EventType};
-use quorate::runtime;
+use quorate::runtime::{self, Instant};
 use quorate::transport::{Channel, LongLived};
 use quorate_jepsen_style::check::watch::{
     Begin, Change, ChangeKind, Response, Sent, Watch, watches,
@@ -63,6 +63,8 @@ pub struct Followed {
     pub streams: Vec<Watch>,
     /// The lists that it has read because it was too far behind.
     pub lists: Vec<Listing>,
+    /// When the responses and the lists arrived, in order.
+    pub arrivals: Vec<Arrival>,
     /// The revision up to which each watcher was told everything.
     last: [i64; WATCHERS.len()],
     /// Whether it was sent changes that were not newer than `last`. Then the client gives up: a
@@ -70,7 +72,41 @@ pub struct Followed {
     has_given_up: bool,
 }
 
+/// The arrival of a response or a list.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    /// The place of the response's stream, or `None` for a list.
+    pub stream: Option<usize>,
+    /// The node that sent it.
+    pub node: HostId,
+    /// The time since the client began.
+    pub at: Duration,
+}
+
 impl Followed {
+    /// The arrival of the response or the list with this number, from 0.
+    fn arrival(&self, stream: Option<usize>, number: usize) -> Option<&Arrival> {
+        self.arrivals
+            .iter()
+            .filter(|one| one.stream == stream)
+            .nth(number)
+    }
+
+    /// The arrival of the first wrong response of each stream that has one.
+    fn wrong<'a>(&'a self, truth: &'a [Change]) -> impl Iterator<Item = &'a Arrival> {
+        self.streams
+            .iter()
+            .enumerate()
+            .filter_map(move |(place, stream)| {
+                let right = Vec::from_iter(1..=stream.responses.len()).partition_point(|count| {
+                    let mut beginning = stream.clone();
+                    beginning.responses.truncate(*count);
+                    watches(truth, &[beginning]).verdict != Verdict::Fail
+                });
+                self.arrival(Some(place), right)
+            })
+    }
+
     /// Notes a response to a watcher, whose events are kept in the stream at `place`.
     fn note(&mut self, watcher: usize, place: usize, response: &Response) {
         let reached = match response {
@@ -171,23 +207,29 @@ impl Follower {
 
     /// Watches until the machine of the clients is gone, or a node repeats itself.
     pub async fn follow(self) {
+        let began = runtime::now();
         if let Some(node) = self.node() {
             let channel = channel(node);
             while !self.followed().has_given_up {
                 // Why a stream ended does not matter: the next one begins where it was.
-                let _ = self.stream(node, &channel).await;
+                let _ = self.stream(node, &channel, began).await;
                 runtime::sleep(PAUSE).await;
             }
         }
         let nodes = self.nodes.iter().cycle();
         for node in nodes.take_while(|_| !self.followed().has_given_up) {
             let channel = channel(*node);
-            let _ = runtime::timeout(STAYS, self.stream(*node, &channel)).await;
+            let _ = runtime::timeout(STAYS, self.stream(*node, &channel, began)).await;
             runtime::sleep(STAYS_AWAY).await;
         }
     }
 
-    async fn stream(&self, node: HostId, channel: &Channel) -> Result<(), Status> {
+    async fn stream(&self, node: HostId, channel: &Channel, began: Instant) -> Result<(), Status> {
+        let arrival = |stream| Arrival {
+            stream,
+            node,
+            at: runtime::now() - began,
+        };
         let starts = self.followed().last.map(|last| last + 1);
         // Each request for progress wakes the stream, so that some clients do without.
         let progress = node.number().is_multiple_of(2).then_some(PROGRESS);
@@ -201,6 +243,7 @@ impl Follower {
                     let mut followed = self.followed();
                     followed.last = [listing.revision; WATCHERS.len()];
                     followed.lists.push(listing);
+                    followed.arrivals.push(arrival(None));
                 }
                 break;
             }
@@ -228,6 +271,7 @@ impl Follower {
             for watcher in meant {
                 if let Some(place) = places[watcher] {
                     followed.note(watcher, place, &response);
+                    followed.arrivals.push(arrival(Some(place)));
                 }
             }
             if followed.has_given_up {
@@ -358,9 +402,13 @@ fn sent(event: &Event) -> Option<Sent> {
     })
 }
 
-/// Judges the watchers of a run.
+/// Judges the watchers of a run. Their clients began at `began` on the clock of the report.
 #[must_use]
-pub fn judge(watched: &Watched) -> Report {
+pub fn judge(watched: &Watched, began: Duration) -> Report {
+    let located = |report: Report, arrival: Option<&Arrival>| match arrival {
+        Some(arrival) => report.at(began + arrival.at).on(arrival.node),
+        None => report,
+    };
     let Some(truth) = &watched.truth else {
         return Report::unknown("the changes were not read after the run");
     };
@@ -371,29 +419,35 @@ pub fn judge(watched: &Watched) -> Report {
     let told = watches(truth, &streams.cloned().collect::<Vec<_>>());
     // Before silence, because a client that has given up is silent too.
     if told.verdict == Verdict::Fail {
-        return told;
+        let wrong = watched.followed.iter().flat_map(|one| one.wrong(truth));
+        return located(told, wrong.min_by_key(|arrival| arrival.at));
     }
-    if watched.followed.iter().any(|one| one.has_given_up) {
-        return Report::fail("a watcher was sent a response without a new change");
+    if let Some(one) = watched.followed.iter().find(|one| one.has_given_up) {
+        let report = Report::fail("a watcher was sent a response without a new change");
+        return located(report, one.arrivals.last());
     }
-    if !watched.silent.is_empty() {
+    if let Some(first) = watched.silent.first() {
         let silent = watched.silent.iter().map(ToString::to_string);
         let nodes = silent.collect::<Vec<_>>().join(", ");
         let within = SEEN_WITHIN.as_secs();
         return Report::fail(format!(
             "the watchers of {nodes} did not see the last write within {within} s"
-        ));
+        ))
+        .on(first);
+    }
+    for followed in &watched.followed {
+        let mut lists = followed.lists.iter().enumerate();
+        if let Some((number, wrong)) =
+            lists.find(|(_, list)| **list != listed(truth, list.revision))
+        {
+            let revision = wrong.revision;
+            let expected = listed(truth, revision);
+            let report = Report::fail(format!("the list at revision {revision} is wrong"))
+                .with_witness([format!("{:?} instead of {:?}", wrong.keys, expected.keys)]);
+            return located(report, followed.arrival(None, number));
+        }
     }
     let lists = watched.followed.iter().flat_map(|followed| &followed.lists);
-    if let Some(wrong) = lists
-        .clone()
-        .find(|listing| **listing != listed(truth, listing.revision))
-    {
-        let revision = wrong.revision;
-        let expected = listed(truth, revision);
-        return Report::fail(format!("the list at revision {revision} is wrong"))
-            .with_witness([format!("{:?} instead of {:?}", wrong.keys, expected.keys)]);
-    }
     told.with("lists", lists.count())
 }
 
@@ -415,6 +469,10 @@ fn listed(truth: &[Change], revision: i64) -> Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn judge(watched: &Watched) -> Report {
+        super::judge(watched, Duration::ZERO)
+    }
 
     fn change(revision: i64) -> Change {
         Change {

@@ -1,4 +1,4 @@
-//! The operations that prove a failure.
+//! The first failure of a run: what was broken, where and when, and the operations that prove it.
 //!
 //! A checker names the answer that has no place in any order. If that answer is a read of a key,
 //! three operations are the proof: the write of the value that was read, the write that had
@@ -13,6 +13,7 @@ use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::{History, Operation};
 use serde::{Deserialize, Serialize};
 
+use super::checks::{Check, blamed, culprit, first, place};
 use super::operations::{Window, clip};
 use super::registers::{WrongRead, wrong_read};
 use super::words::{answered, asked, clean};
@@ -21,11 +22,23 @@ use super::words::{answered, asked, clean};
 const MOST: usize = 12;
 
 /// The proof of a failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Finding {
+    /// The name of the checker. It is empty if there was only one.
+    #[serde(default)]
+    pub check: String,
     /// The failure in one sentence.
     pub sentence: String,
+    /// The moment of the failure, or the beginning of a wait that lasted too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<u64>,
+    /// The end of that wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<u64>,
+    /// The node that misbehaved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// The possible answers in words. The list is empty if they are unknown.
     pub allowed: Vec<String>,
     /// The answer that was given. It is empty if `allowed` is.
@@ -52,12 +65,25 @@ pub struct Witness {
     pub because: String,
 }
 
+impl Witness {
+    const fn new(operation: u32, part: Part) -> Self {
+        Self {
+            operation,
+            part,
+            name: String::new(),
+            because: String::new(),
+        }
+    }
+}
+
 /// The part of an operation in a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
-    /// Its answer is wrong.
+    /// No order explains its response.
     Wrong,
+    /// Its response breaks another guarantee. The lines of the checker say why.
+    Blamed,
     /// It wrote the value that was answered.
     Wrote,
     /// It had replaced that value before the wrong answer was asked for.
@@ -74,63 +100,46 @@ pub enum Part {
 
 /// The place in the history around which operations are kept: the one of the wrong answer, or of a
 /// transaction of the anomaly.
-pub(super) fn middle(report: &Report) -> Option<usize> {
-    let transactions = || place(failed(report)?.details.get("transactions")?.get(0)?);
-    culprit(report).or_else(transactions)
+pub(super) fn middle(history: &History, report: &Report) -> Option<usize> {
+    let (_, report) = first(history, report);
+    let transactions = || place(report.details.get("transactions")?.get(0)?);
+    let wrong = culprit(report).or_else(|| blamed(history, report));
+    wrong.or_else(transactions)
 }
 
-/// The place in the history of the operation that a report blames.
-fn culprit(report: &Report) -> Option<usize> {
-    place(explanation(report)?.get("culprit")?)
-}
-
-/// The place in the history of an operation that a report describes.
-fn place(bar: &serde_json::Value) -> Option<usize> {
-    usize::try_from(bar.get("operation")?.as_u64()?).ok()
-}
-
-/// The explanation of the first part that failed.
-fn explanation(report: &Report) -> Option<&serde_json::Value> {
-    failed(report)?.details.get("explanation")
-}
-
-fn failed(report: &Report) -> Option<&Report> {
-    let parts = std::iter::once(report).chain(report.parts.values());
-    let mut failed = parts.filter(|part| part.verdict == Verdict::Fail);
-    let first = failed.clone().next();
-    failed
-        .find(|part| part.details.contains_key("explanation"))
-        .or(first)
-}
-
-/// The proof of a failure, if the checkers found one.
+/// The first failure, or the reason why the verdict is unknown. Other verdicts have no finding.
 pub(super) fn find(history: &History, report: &Report, window: &Window) -> Option<Finding> {
-    let blamed = failed(report)?;
-    let lines = blamed.witness.iter().map(|line| clean(line)).collect();
+    if !matches!(report.verdict, Verdict::Fail | Verdict::Unknown) {
+        return None;
+    }
+    let (name, report) = first(history, report);
+    let check = Check::of(history, report, window);
     let mut finding = Finding {
-        sentence: clean(&blamed.reason),
+        check: name.unwrap_or_default().to_owned(),
+        sentence: check.reason,
+        at: check.at,
+        until: check.until,
+        node: check.node,
         allowed: Vec::new(),
         answered: String::new(),
         witnesses: Vec::new(),
-        lines,
+        lines: check.lines,
     };
     let Some(culprit) = culprit(report) else {
-        let transactions = blamed.details.get("transactions");
+        let transactions = report.details.get("transactions");
         let transactions = transactions.and_then(serde_json::Value::as_array);
         let witnesses = transactions.into_iter().flatten();
         finding.witnesses = witnesses
             .filter_map(|one| transaction(one, window))
             .collect();
+        let number = blamed(history, report).and_then(|place| window.number(place));
+        let blamed = number.map(|operation| Witness::new(operation, Part::Blamed));
+        finding.witnesses.extend(blamed);
         return Some(finding);
     };
     let mut add = |place: Option<usize>, part: Part| {
         let number = place.and_then(|place| window.number(place));
-        let witness = number.map(|operation| Witness {
-            operation,
-            part,
-            name: String::new(),
-            because: String::new(),
-        });
+        let witness = number.map(|operation| Witness::new(operation, part));
         finding.witnesses.extend(witness);
     };
     if let Some(wrong) = wrong_read(history, culprit) {
@@ -148,7 +157,7 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         "no order explains the answer of {}",
         told(&history.operations()[culprit])
     );
-    let explanation = explanation(report)?;
+    let explanation = report.details.get("explanation")?;
     let bars = |name: &str| {
         let bars = explanation.get(name).and_then(serde_json::Value::as_array);
         let places = bars.into_iter().flatten().filter_map(place);

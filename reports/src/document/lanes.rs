@@ -22,8 +22,8 @@ pub struct Node {
     pub name: String,
     /// The roles of the node, by time. Each role lasts until the next one.
     pub roles: Vec<Span>,
-    /// Troubles of the node, by the time of their beginning.
-    pub troubles: Vec<Trouble>,
+    /// Impairments of the node, by the time of their beginning.
+    pub impairments: Vec<Impairment>,
 }
 
 /// A role with the time of its beginning.
@@ -51,25 +51,25 @@ pub enum Role {
     Down,
 }
 
-/// A trouble of a node.
+/// An impairment of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Trouble {
+pub struct Impairment {
     /// When it began.
     pub from: u64,
     /// When it ended; `None` if it lasted to the end.
     pub to: Option<u64>,
-    /// The part of the node that has the trouble.
-    pub of: TroubleOf,
-    /// The trouble in a few words.
+    /// The part of the node that has the impairment.
+    pub of: Component,
+    /// The impairment in a few words.
     pub what: String,
 }
 
 /// A part of a node that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum TroubleOf {
-    /// The process stands still.
+pub enum Component {
+    /// The process is paused or slow.
     Process,
     /// The disk.
     Disk,

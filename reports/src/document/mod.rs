@@ -5,6 +5,7 @@
 //! | [`operations`] | [`Operations`], the requests of clients as columns |
 //! | [`words`] | operations in words |
 //! | [`registers`] | reads and writes of keys, and which values a read may answer |
+//! | [`checks`] | [`Check`], the verdict of a checker with the node and the time of a failure |
 //! | [`finding`] | [`Finding`], the operations that prove a failure |
 //! | `nemesis` | faults that a history tells about |
 //! | [`lanes`] | [`Node`], [`Fault`], [`Message`], [`LogLine`]: the history of nodes and faults |
@@ -14,6 +15,7 @@
 //! recorded, and the page says so. An empty list means that the part was recorded and has no
 //! entries.
 
+pub mod checks;
 pub mod deltas;
 pub mod finding;
 pub mod lanes;
@@ -24,13 +26,14 @@ pub mod words;
 
 use std::collections::BTreeMap;
 
+use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::check::linear::Linearization;
-use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::History;
 use serde::{Deserialize, Serialize};
 
+pub use checks::Check;
 pub use finding::{Finding, Part, Witness};
-pub use lanes::{Fault, LogLine, Message, Node, Role, Span, Trouble, TroubleOf};
+pub use lanes::{Component, Fault, Impairment, LogLine, Message, Node, Role, Span};
 pub use operations::{Operations, Order};
 
 use crate::run::RunReport;
@@ -53,16 +56,6 @@ pub enum Clock {
     Events,
 }
 
-/// The verdict of one checker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Check {
-    /// The verdict.
-    pub verdict: Verdict,
-    /// The reason; empty for a pass that needs no explanation.
-    pub reason: String,
-}
-
 /// Everything that is known about a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -78,13 +71,10 @@ pub struct RunDocument {
     pub clock: Clock,
     /// The end of the run.
     pub end: u64,
-    /// When a node first broke an invariant.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub violated: Option<u64>,
     /// The verdicts of the checkers by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks: Option<BTreeMap<String, Check>>,
-    /// The operations that prove a failure.
+    /// The first failure, or the reason why the verdict is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
     /// The requests of clients and their answers.
@@ -190,7 +180,6 @@ impl RunDocument {
             clock: Clock::Simulated,
             end: (run.simulated_seconds * 1e6) as u64,
             run,
-            violated: None,
             checks: None,
             finding: None,
             operations: None,
@@ -207,8 +196,7 @@ impl RunDocument {
     /// checkers.
     #[must_use]
     pub fn judged(mut self, history: &History, report: &Report) -> Self {
-        self.checks = Some(checks(report));
-        let window = operations::Window::around(history, finding::middle(report));
+        let window = operations::Window::around(history, finding::middle(history, report));
         let operations = Operations::of(history, &window);
         if !window.has_clock() {
             self.clock = Clock::Events;
@@ -219,6 +207,7 @@ impl RunDocument {
             self.faults = nemesis::faults(history, &window);
         }
         self.end = self.end.max(operations.end());
+        self.checks = Some(checks::all(history, report, &window));
         self.finding = finding::find(history, report, &window);
         self.operations = Some(operations);
         self
@@ -228,22 +217,17 @@ impl RunDocument {
     /// [`judged`](Self::judged).
     #[must_use]
     pub fn ordered(mut self, history: &History, report: &Report, found: &Linearization) -> Self {
-        let window = operations::Window::around(history, finding::middle(report));
+        let window = operations::Window::around(history, finding::middle(history, report));
         let order = Order::of(found, &window);
         // A search that gave up has no order, which is not the same as an order without operations.
         self.order = (!order.sequence.is_empty() || history.is_empty()).then_some(order);
         self
     }
 
-    /// When a client got the wrong answer, or else when a node broke an invariant.
+    /// The moment of the first failure, if its checker named one.
     #[must_use]
     pub fn failed_at(&self) -> Option<u64> {
-        let wrong = || {
-            let witnesses = &self.finding.as_ref()?.witnesses;
-            let wrong = witnesses.iter().find(|one| one.part == Part::Wrong)?;
-            Some(self.operations.as_ref()?.returned(wrong.operation as usize))
-        };
-        wrong().or(self.violated)
+        self.finding.as_ref()?.at
     }
 
     /// The document that a JSON text holds.
@@ -289,19 +273,4 @@ impl RunDocument {
             None => Ok(()),
         }
     }
-}
-
-/// The checkers that a report was composed of; the report itself if it has no parts.
-fn checks(report: &Report) -> BTreeMap<String, Check> {
-    let check = |report: &Report| Check {
-        verdict: report.verdict,
-        reason: words::clean(&report.reason),
-    };
-    if report.parts.is_empty() {
-        return [("history".to_owned(), check(report))].into();
-    }
-    let parts = report.parts.iter();
-    parts
-        .map(|(name, part)| (name.clone(), check(part)))
-        .collect()
 }

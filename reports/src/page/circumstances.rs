@@ -74,7 +74,7 @@ fn named<'a>(faults: impl Iterator<Item = &'a Fault>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::{Node, Span};
+    use crate::document::{Finding, Node, Span};
 
     #[test]
     fn leader_and_faults_of_the_moment_are_named() {
@@ -86,16 +86,22 @@ mod tests {
         let node = |name: &str, roles| Node {
             name: name.to_owned(),
             roles,
-            troubles: Vec::new(),
+            impairments: Vec::new(),
         };
         let fault = |from, to, what: &str| Fault {
             from,
             to,
             what: what.to_owned(),
         };
+        let finding = |at| {
+            Some(Finding {
+                at: Some(at),
+                ..Finding::default()
+            })
+        };
         let mut document = RunDocument::new(crate::example());
         assert_eq!(circumstances(&document), Vec::<String>::new());
-        document.violated = Some(5_000_000);
+        document.finding = finding(5_000_000);
         document.nodes = Some(vec![
             node(
                 "n1",
@@ -118,7 +124,7 @@ mod tests {
             "Just before: crash n1.",
         ];
         assert_eq!(circumstances(&document), expected);
-        document.violated = Some(2_500_000);
+        document.finding = finding(2_500_000);
         assert_eq!(circumstances(&document)[1..], ["No fault was active."]);
     }
 }

@@ -1,20 +1,23 @@
 //! The operations that prove a failure, who led meanwhile and which faults were active, on one axis
 //! of time.
 
+use quorate_jepsen_style::check::Verdict;
+
 use crate::document::{Clock, Finding, Node, Operations, Part, Role, RunDocument};
 
 use super::circumstances::circumstances;
-use super::moment;
+use super::{moment, whereabouts};
 
-/// How long before a broken invariant leaders and faults are of interest, in microseconds.
-const BEFORE_VIOLATION: u64 = 1_000_000;
+/// How long before a failure leaders and faults are of interest, in microseconds.
+const BEFORE_FAILURE: u64 = 1_000_000;
 
 /// The evidence as the template needs it.
 pub(super) struct Evidence<'a> {
     pub(super) title: &'static str,
     pub(super) allowed: String,
     pub(super) answered: &'a str,
-    pub(super) node: Option<&'a str>,
+    /// The checker, the node and the time of the failure, in a sentence.
+    pub(super) origin: String,
     /// The leader and the active faults at the moment of the failure.
     pub(super) circumstances: String,
     /// The heading of the column of times.
@@ -22,10 +25,10 @@ pub(super) struct Evidence<'a> {
     /// The beginning and the end of the axis.
     pub(super) span: String,
     pub(super) rows: Vec<Row>,
-    /// Whether the rows have operations that prove the failure.
+    /// Whether the rows prove the failure without the lines of the checker.
     pub(super) has_proof: bool,
-    /// The time at which the right value was acknowledged, or else the time at which an invariant
-    /// broke, in per cent of the axis.
+    /// The time at which the right value was acknowledged, or else the moment of the failure, in
+    /// per cent of the axis.
     pub(super) moment: Option<f64>,
     pub(super) lines: &'a [String],
 }
@@ -108,10 +111,25 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
     let near = finding.witnesses.iter().zip(&spans);
     let near = near.filter(|(witness, _)| !matches!(witness.part, Part::Wrote | Part::Open));
     let mut near: Vec<(u64, u64)> = near.map(|(_, span)| *span).collect();
-    let violated = document.violated.filter(|_| spans.is_empty());
-    near.extend(violated.map(|at| (at.saturating_sub(BEFORE_VIOLATION), at)));
+    let has_proof = finding.witnesses.iter().any(|one| one.part != Part::Blamed);
+    let failed = finding.at.filter(|_| !has_proof);
+    let until = |at| finding.until.unwrap_or(at).max(at);
+    near.extend(failed.map(|at| (at.saturating_sub(BEFORE_FAILURE), until(at))));
     let axis = Axis::around(&near, document.end);
     let mut rows: Vec<Row> = Vec::new();
+    if let Some(at) = failed.filter(|_| spans.is_empty()) {
+        rows.push(Row {
+            class: "wrong",
+            who: finding.node.as_deref().unwrap_or("cluster").to_owned(),
+            what: finding.check.clone(),
+            time: match finding.until {
+                Some(until) => times(document, at, Some(until)),
+                None => moment(document.clock, at),
+            },
+            bars: Vec::from_iter(axis.bar(at, until(at), "", String::new())),
+            ..Row::default()
+        });
+    }
     let mut last = None;
     for (witness, (from, to)) in finding.witnesses.iter().zip(&spans) {
         let number = witness.operation as usize;
@@ -130,7 +148,7 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         rows.push(Row {
             group: if last == Some(group) { "" } else { group },
             class: match witness.part {
-                Part::Wrong => "wrong",
+                Part::Wrong | Part::Blamed => "wrong",
                 _ if is_cycle => "cycle",
                 _ => "",
             },
@@ -161,15 +179,23 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         let mut all = finding.witnesses.iter().zip(&spans);
         all.find(|(witness, _)| witness.part == part)
     };
-    let node = of(Part::Wrong).and_then(|(witness, _)| {
-        let node = operations.node[witness.operation as usize];
-        operations.nodes.get(node as usize).map(String::as_str)
-    });
+    let origin = whereabouts(
+        document.clock,
+        finding.node.as_deref(),
+        finding.at,
+        finding.until,
+    );
+    let origin = match (finding.check.as_str(), origin.as_str()) {
+        ("", "") => String::new(),
+        ("", origin) => format!("Found {origin}."),
+        (check, "") => format!("Found by the check “{check}”, which names no node and no time."),
+        (check, origin) => format!("Found by the check “{check}”, {origin}."),
+    };
     Some(Evidence {
-        title: title(finding),
+        title: title(document.run.verdict, finding),
         allowed: finding.allowed.join(" or "),
         answered: &finding.answered,
-        node,
+        origin,
         circumstances: circumstances(document).join(" "),
         unit: match document.clock {
             _ if spans.is_empty() => "from – to, s",
@@ -188,18 +214,21 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         ),
         moment: of(Part::Replaced)
             .map(|(_, span)| span.1)
-            .or(violated)
+            .or(failed)
             .map(|at| axis.at(at)),
         lines: &finding.lines,
-        has_proof: !finding.witnesses.is_empty(),
+        has_proof,
         rows,
     })
 }
 
-fn title(finding: &Finding) -> &'static str {
+fn title(verdict: Verdict, finding: &Finding) -> &'static str {
     match finding.witnesses.first() {
         Some(first) if !first.because.is_empty() => "These transactions form a circle",
-        Some(first) if first.part != Part::Transaction => "No order explains these answers",
+        Some(first) if !matches!(first.part, Part::Transaction | Part::Blamed) => {
+            "No order explains these answers"
+        }
+        _ if verdict == Verdict::Unknown => "Why the verdict is unknown",
         _ => "Why this failed",
     }
 }
@@ -223,7 +252,7 @@ fn names(part: Part) -> (&'static str, &'static str) {
     match part {
         Part::Wrote => ("The proof", "wrote what was read"),
         Part::Replaced => ("The proof", "had replaced it"),
-        Part::Wrong => ("The proof", "the wrong answer"),
+        Part::Wrong | Part::Blamed => ("The proof", "the wrong answer"),
         Part::Against => ("No valid order, whatever the others did", ""),
         Part::Before => ("An order of what came before", ""),
         Part::Open => ("Open at that moment, and no help", ""),

@@ -1,11 +1,17 @@
 //! Log lines around a failure, with faults and the answers of clients between them.
 
+use std::ops::{Range, RangeInclusive};
+
+use quorate_jepsen_style::check::Verdict;
+
 use crate::document::{LogLine, Part, RunDocument};
 
 use super::moment;
 
-/// The most lines that a page shows.
+/// The most lines that a page shows around a failure.
 const MOST: usize = 160;
+/// The most lines that a page shows from the end of a wait that lasted too long.
+const AT_THE_END: usize = 20;
 /// The number of lines before the failure that a page always shows, however old they are.
 const LEAST: usize = 12;
 /// How long before and after the failure lines are of interest.
@@ -27,10 +33,11 @@ pub(super) struct Line {
     pub(super) text: String,
 }
 
-/// The lines around the wrong answer; the last ones where there is none.
+/// The lines around the first failure; the last ones where there is none.
 pub(super) fn log(document: &RunDocument) -> Log {
     let wrong = document.failed_at();
     let title = match wrong {
+        Some(_) if document.run.verdict == Verdict::Unknown => "What the nodes logged at that time",
         Some(_) => "What the nodes logged around the failure",
         None => "What the nodes logged at the end",
     };
@@ -42,20 +49,30 @@ pub(super) fn log(document: &RunDocument) -> Log {
         };
     };
     let middle = wrong.unwrap_or(document.end);
-    let after = lines.partition_point(|line| line.at <= middle);
-    let recent = lines.partition_point(|line| line.at + NEAR < middle);
-    let first = recent.min(after.saturating_sub(LEAST));
-    let first = first.max(after.saturating_sub(MOST * 3 / 4));
-    let last = lines.partition_point(|line| line.at <= middle.saturating_add(NEAR));
-    let near = &lines[first..last.min(first + MOST)];
-    let mut merged: Vec<(u64, Line)> = near
+    let until = document.finding.as_ref().and_then(|finding| finding.until);
+    let near = around(lines, middle);
+    let end = until.map_or(0, |until| lines.partition_point(|line| line.at <= until));
+    let end = end.max(near.end);
+    let last = end.saturating_sub(AT_THE_END).max(near.end)..end;
+    let mut merged: Vec<(u64, Line)> = lines[near.clone()]
         .iter()
+        .chain(&lines[last.clone()])
         .map(|line| (line.at, of_node(document, line)))
         .collect();
-    if let (Some(from), Some(to)) = (near.first(), near.last()) {
-        let window = from.at..=to.at.max(middle);
+    if let (Some((from, _)), Some((to, _))) = (merged.first(), merged.last()) {
+        let window = middle.min(*from)..=until.unwrap_or(middle).max(*to);
         merged.extend(told(document, &window));
         merged.extend(faults(document, &window));
+        merged.extend(failures(document, &window));
+    }
+    if last.start > near.end {
+        let gap = Line {
+            class: "fault",
+            at: "…".to_owned(),
+            who: String::new(),
+            text: format!("{} lines are left out", last.start - near.end),
+        };
+        merged.push((lines[near.end].at, gap));
     }
     merged.sort_by_key(|(at, _)| *at);
     Log {
@@ -63,6 +80,42 @@ pub(super) fn log(document: &RunDocument) -> Log {
         none: "The nodes logged nothing.",
         lines: merged.into_iter().map(|(_, line)| line).collect(),
     }
+}
+
+/// The places of the lines that are near a moment.
+fn around(lines: &[LogLine], middle: u64) -> Range<usize> {
+    let after = lines.partition_point(|line| line.at <= middle);
+    let recent = lines.partition_point(|line| line.at.saturating_add(NEAR) < middle);
+    let first = recent.min(after.saturating_sub(LEAST));
+    let first = first.max(after.saturating_sub(MOST * 3 / 4));
+    let last = lines.partition_point(|line| line.at <= middle.saturating_add(NEAR));
+    first..last.clamp(first, first + MOST)
+}
+
+/// A line at the moment of each failure, and one at the end of its wait.
+fn failures(document: &RunDocument, window: &RangeInclusive<u64>) -> Vec<(u64, Line)> {
+    let mut lines = Vec::new();
+    for (name, check) in document.checks.iter().flatten() {
+        let mut mark = |at: u64, text: String| {
+            let line = Line {
+                class: "client wrong",
+                at: moment(document.clock, at),
+                who: check.node.clone().unwrap_or_default(),
+                text: format!("{name}: {text}"),
+            };
+            lines.extend(window.contains(&at).then_some((at, line)));
+        };
+        match (check.at, check.until) {
+            _ if check.verdict != document.run.verdict => {}
+            (Some(at), Some(until)) => {
+                mark(at, "the wait begins".to_owned());
+                mark(until, check.reason.clone());
+            }
+            (Some(at), None) => mark(at, check.reason.clone()),
+            (None, _) => {}
+        }
+    }
+    lines
 }
 
 fn of_node(document: &RunDocument, line: &LogLine) -> Line {
@@ -75,7 +128,7 @@ fn of_node(document: &RunDocument, line: &LogLine) -> Line {
 }
 
 /// The answers of the operations that prove the failure.
-fn told(document: &RunDocument, window: &std::ops::RangeInclusive<u64>) -> Vec<(u64, Line)> {
+fn told(document: &RunDocument, window: &RangeInclusive<u64>) -> Vec<(u64, Line)> {
     let (Some(finding), Some(operations)) = (&document.finding, &document.operations) else {
         return Vec::new();
     };
@@ -84,7 +137,7 @@ fn told(document: &RunDocument, window: &std::ops::RangeInclusive<u64>) -> Vec<(
         let at = operations.returned(number);
         let line = Line {
             class: match witness.part {
-                Part::Wrong => "client wrong",
+                Part::Wrong | Part::Blamed => "client wrong",
                 _ => "client",
             },
             at: moment(document.clock, at),
@@ -96,7 +149,7 @@ fn told(document: &RunDocument, window: &std::ops::RangeInclusive<u64>) -> Vec<(
     lines.filter(|(at, _)| window.contains(at)).collect()
 }
 
-fn faults(document: &RunDocument, window: &std::ops::RangeInclusive<u64>) -> Vec<(u64, Line)> {
+fn faults(document: &RunDocument, window: &RangeInclusive<u64>) -> Vec<(u64, Line)> {
     let line = |at: u64, text: String| {
         let line = Line {
             class: "fault",

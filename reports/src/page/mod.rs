@@ -62,3 +62,16 @@ fn moment(clock: Clock, at: u64) -> String {
         Clock::Simulated | Clock::Real => format!("{:.3}", at as f64 / 1e6),
     }
 }
+
+/// The node and the time of a failure in words, such as `on n2 at 9.600 s`. Parts that are not
+/// known are left out.
+fn whereabouts(clock: Clock, node: Option<&str>, at: Option<u64>, until: Option<u64>) -> String {
+    let unit = if clock == Clock::Events { "" } else { " s" };
+    let time = |at| format!("{}{unit}", moment(clock, at));
+    let when = at.map(|at| match until {
+        Some(until) => format!("from {} to {}", time(at), time(until)),
+        None => format!("at {}", time(at)),
+    });
+    let parts = node.map(|node| format!("on {node}")).into_iter();
+    parts.chain(when).collect::<Vec<_>>().join(" ")
+}

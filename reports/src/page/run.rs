@@ -7,7 +7,7 @@ use quorate_jepsen_style::check::Verdict;
 
 use super::evidence::{Evidence, evidence};
 use super::log::{Log, log};
-use super::{CSS, PageError, pack, policy};
+use super::{CSS, PageError, pack, policy, whereabouts};
 use crate::document::{Check, Clock, RunDocument};
 use crate::run::{Counts, RunReport};
 
@@ -32,6 +32,7 @@ struct RunPage<'a> {
     /// The parts that were not recorded.
     missing: String,
     evidence: Option<Evidence<'a>>,
+    clock: Clock,
     has_timeline: bool,
     log: Log,
     checks: &'a BTreeMap<String, Check>,
@@ -64,12 +65,20 @@ pub fn run(document: &RunDocument) -> Result<String, PageError> {
             .operations
             .as_ref()
             .is_some_and(|all| !all.is_empty()),
+        clock: document.clock,
         log: log(document),
         checks: document.checks.as_ref().unwrap_or(&none),
         never: document.never.as_deref(),
         foot: foot(report),
     };
     Ok(page.render()?)
+}
+
+impl RunPage<'_> {
+    /// The node and the time of a checker's failure.
+    fn origin(&self, check: &Check) -> String {
+        whereabouts(self.clock, check.node.as_deref(), check.at, check.until)
+    }
 }
 
 pub(super) const fn title(verdict: Verdict) -> &'static str {
@@ -89,15 +98,20 @@ fn headline(document: &RunDocument) -> String {
         ..
     } = &document.run;
     let said = match (&document.finding, verdict) {
-        (Some(finding), Verdict::Fail) if !finding.sentence.is_empty() => finding.sentence.clone(),
+        (Some(finding), _) if !finding.sentence.is_empty() => finding.sentence.clone(),
         (_, Verdict::Pass) => format!("no wrong answer among {ok}"),
         _ if reason.is_empty() => "no reason was recorded".to_owned(),
         _ => crate::document::words::clean(reason),
     };
+    // The list of checks has the whole reason.
+    let said = said.split(". ").next().unwrap_or_default();
+    // A name such as `n2` keeps its small letter.
+    let is_name = said.chars().nth(1).is_some_and(char::is_numeric);
     let mut letters = said.chars();
-    let first = letters
-        .next()
-        .map(|letter| letter.to_uppercase().to_string());
+    let first = letters.next().map(|letter| match is_name {
+        true => letter.to_string(),
+        false => letter.to_uppercase().to_string(),
+    });
     let end = if said.ends_with(['.', '…']) {
         ""
     } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 
 use super::{CSS, PageError, pack, policy};
-use crate::soak::{Answer, ScenarioSum, SoakDocument, Verdicts};
+use crate::soak::{Answer, Ending, ScenarioSum, SoakDocument, Verdicts};
 
 #[derive(Template)]
 #[template(path = "soak.html")]
@@ -20,7 +20,8 @@ struct SoakPage<'a> {
     reason: String,
     facts: Vec<(&'static str, String)>,
     runs: Verdicts,
-    checks: BTreeMap<&'a str, Verdicts>,
+    checks: BTreeMap<String, Verdicts>,
+    doubts: Vec<String>,
     scenarios: Vec<&'a str>,
     coverage: Vec<Coverage<'a>>,
     trend: Vec<Night<'a>>,
@@ -36,6 +37,7 @@ struct Coverage<'a> {
 struct Night<'a> {
     at: &'a str,
     version: &'a str,
+    build: &'a str,
     runs: Verdicts,
     rate: String,
     /// How many runs of a hundred did not pass.
@@ -54,7 +56,7 @@ pub fn soak(soak: &SoakDocument, others: &[SoakDocument]) -> Result<String, Page
             "pass",
             "Yes",
             format!(
-                "All {} runs passed, and every fault struck.",
+                "All {} runs of the whole catalogue passed, every fault struck, and every named place was reached.",
                 soak.runs().all()
             ),
         ),
@@ -72,7 +74,8 @@ pub fn soak(soak: &SoakDocument, others: &[SoakDocument]) -> Result<String, Page
         reason,
         facts: facts(soak),
         runs: soak.runs(),
-        checks: checks(soak),
+        checks: soak.total().checks,
+        doubts: soak.doubts().iter().map(|doubt| sentence(doubt)).collect(),
         scenarios: soak.scenarios.keys().map(String::as_str).collect(),
         coverage: coverage(soak),
         trend: nights.into_iter().map(night).collect(),
@@ -93,11 +96,27 @@ fn facts(soak: &SoakDocument) -> Vec<(&'static str, String)> {
     let runs = soak.runs();
     let sums = soak.scenarios.values();
     let simulated: f64 = sums.map(|sum| sum.simulated_seconds).sum();
+    let endings = [
+        (Ending::Finished, "finished"),
+        (Ending::Stopped, "stopped by a signal"),
+        (Ending::Unfinished, "unfinished"),
+    ];
+    let counted = endings.iter().filter_map(|(ending, word)| {
+        let count = soak
+            .shards
+            .iter()
+            .filter(|one| one.ending == *ending)
+            .count();
+        (count > 0).then(|| format!("{count} {word}"))
+    });
+    let shards: Vec<String> = counted.collect();
     let mut facts = vec![
         ("version", soak.version.clone()),
+        ("build", soak.build.clone()),
         ("began", soak.at.clone()),
-        ("took", format!("{:.1} h", soak.seconds / 3600.0)),
-        ("simulated", format!("{:.1} h", simulated / 3600.0)),
+        ("took", long(soak.seconds)),
+        ("shards", shards.join(", ")),
+        ("simulated", long(simulated)),
         ("runs", runs.all().to_string()),
         ("passed", runs.pass.to_string()),
     ];
@@ -105,16 +124,13 @@ fn facts(soak: &SoakDocument) -> Vec<(&'static str, String)> {
     facts
 }
 
-fn checks(soak: &SoakDocument) -> BTreeMap<&str, Verdicts> {
-    let mut all: BTreeMap<&str, Verdicts> = BTreeMap::new();
-    for (name, verdicts) in soak.scenarios.values().flat_map(|sum| &sum.checks) {
-        let sum = all.entry(name).or_default();
-        sum.pass += verdicts.pass;
-        sum.fail += verdicts.fail;
-        sum.unknown += verdicts.unknown;
-        sum.not_run += verdicts.not_run;
+/// A time in the unit that suits it.
+fn long(seconds: f64) -> String {
+    match seconds {
+        ..120.0 => format!("{seconds:.0} s"),
+        120.0..7200.0 => format!("{:.0} min", seconds / 60.0),
+        _ => format!("{:.1} h", seconds / 3600.0),
     }
-    all
 }
 
 fn coverage(soak: &SoakDocument) -> Vec<Coverage<'_>> {
@@ -138,6 +154,7 @@ fn night(soak: &SoakDocument) -> Night<'_> {
     Night {
         at: &soak.at,
         version: &soak.version,
+        build: &soak.build,
         rate: per_second(runs.all(), cpu),
         // One failure in a million runs is seen as well.
         share: if bad > 0.0 {

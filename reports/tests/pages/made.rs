@@ -9,7 +9,7 @@ use quorate_jepsen_style::history::{Details, History, Moment, Operation, Outcome
 use quorate_jepsen_style::model::register::Register;
 use quorate_jepsen_style::random::Random;
 use quorate_reports::document::{
-    Fault, LogLine, Message, Node, Order, Role, Span, Trouble, TroubleOf,
+    Component, Fault, Impairment, LogLine, Message, Node, Order, Role, Span,
 };
 use quorate_reports::{RunDocument, RunReport};
 use serde_json::json;
@@ -211,7 +211,7 @@ fn messages(failure: u64) -> Vec<Message> {
     (0..150).map(message).collect()
 }
 
-/// A node of three: the first leads until it stands still, then the second.
+/// A node of three: the first leads until it is paused, then the second.
 fn node(number: u64, end: u64) -> Node {
     let span = |from, role, term| Span {
         from,
@@ -219,16 +219,16 @@ fn node(number: u64, end: u64) -> Node {
         term: Some(term),
     };
     let mut roles = vec![span(0, Role::Follower, 1)];
-    let mut troubles = Vec::new();
+    let mut impairments = Vec::new();
     match number {
         1 => {
             roles.push(span(end / 20, Role::Leader, 1));
             roles.push(span(end * 2 / 3, Role::Follower, 2));
-            troubles.push(Trouble {
+            impairments.push(Impairment {
                 from: end / 3,
                 to: Some(end * 2 / 3),
-                of: TroubleOf::Process,
-                what: "stands still".to_owned(),
+                of: Component::Process,
+                what: "paused".to_owned(),
             });
         }
         2 => roles.push(span(end * 2 / 5, Role::Leader, 2)),
@@ -237,6 +237,6 @@ fn node(number: u64, end: u64) -> Node {
     Node {
         name: format!("n{number}"),
         roles,
-        troubles,
+        impairments,
     }
 }

@@ -77,6 +77,8 @@ pub struct Target {
     pub drift_per_million: Option<u64>,
     /// The longest election timeout.
     pub election_timeout: Duration,
+    /// The present time on the clock of the run, which the recording continues.
+    pub now: Duration,
 }
 
 /// The clients of a run, before the faults begin.
@@ -87,7 +89,7 @@ pub struct Traffic {
 
 impl Traffic {
     /// Reads the keys, adds the users, and waits until every member that responds has all that.
-    /// Times in the recording count from this call. No fault may strike before it returns.
+    /// No fault may strike before it returns.
     ///
     /// # Errors
     /// With the call that the cluster did not perform in time.
@@ -98,6 +100,7 @@ impl Traffic {
             plan: Plan::draw(&settings, &mut random),
             token_life: target.limits.token_life(),
             started: runtime::now(),
+            started_at: target.now,
             state: Mutex::default(),
         };
         let mut root = Client {

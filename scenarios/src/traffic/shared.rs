@@ -36,6 +36,8 @@ pub(super) struct Shared {
     /// How long an unused token lives, if a run is longer.
     pub(super) token_life: Option<Duration>,
     pub(super) started: Instant,
+    /// The same moment on the clock of the run.
+    pub(super) started_at: Duration,
     pub(super) state: Mutex<State>,
 }
 
@@ -86,7 +88,8 @@ impl Shared {
     /// The present time. Each call returns a later one, so that times alone order all events.
     pub(super) fn now(&self) -> Time {
         let mut state = self.state();
-        state.last_time = nanoseconds(runtime::now() - self.started).max(state.last_time + 1);
+        let time = self.started_at + (runtime::now() - self.started);
+        state.last_time = nanoseconds(time).max(state.last_time + 1);
         state.last_time
     }
 

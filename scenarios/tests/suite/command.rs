@@ -226,7 +226,15 @@ fn runs_and_soaks_are_saved_as_pages() {
         let page = std::fs::read_to_string(format!("{folder}/{name}")).expect("it was written");
         unpack(&page).expect("a page holds its data")
     };
-    let output = chaos(&["soak", "lying-disks", "--seeds", "1..3", "--report", folder]);
+    let output = chaos(&[
+        "soak",
+        "lying-disks",
+        "--seeds",
+        "1..3",
+        "--shrink-within=0s",
+        "--report",
+        folder,
+    ]);
     assert_eq!(output.status.code(), Some(1));
     let soak = SoakDocument::read(&read("index.html")).expect("the page of the soak");
     assert_eq!(soak.runs().fail, 4);

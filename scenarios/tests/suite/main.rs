@@ -4,6 +4,8 @@
 mod command;
 mod example;
 mod files;
+mod nights;
+mod pages;
 mod scenarios;
 
 #[test]

@@ -40,6 +40,7 @@ mod words;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use recording::{Call, Conditions, Login, Recording, SECOND, Time};
 pub use request::{
@@ -68,7 +69,16 @@ pub struct EtcdApi;
 impl Checker for EtcdApi {
     fn check(&self, history: &History) -> Report {
         match Recording::of(history) {
-            Ok(recording) => recording.judge(),
+            Ok(recording) => {
+                let mut report = recording.judge();
+                let place = report
+                    .details
+                    .get("operation")
+                    .and_then(serde_json::Value::as_u64);
+                let wrong = place.and_then(|place| history.clients().nth(place as usize));
+                report.origin.invocation = wrong.map(|wrong| wrong.invoked.order);
+                report
+            }
             Err(reason) => {
                 Report::unknown(format!("this is no recording of the etcd API: {reason}"))
             }
@@ -121,6 +131,8 @@ impl Recording {
         let report = match first {
             Some(Wrong { call, at, text }) => Report::fail(format!("{}: {text}", self.calls[call]))
                 .with_witness(self.calls[call].lines())
+                .at(Duration::from_nanos(at))
+                .on(&self.calls[call].node)
                 .with("operation", call + 1)
                 .with("nanoseconds", at),
             None if told > last => Report::unknown(format!(

@@ -17,14 +17,14 @@ use crate::models::Judged;
 use crate::progress::Progress;
 
 /// Why a file has no verdict.
-pub(crate) enum Trouble {
+pub(crate) enum Problem {
     /// The file could not be opened.
     Unopened(std::io::Error),
     /// The file is not a valid recording.
     Unread(ReadError),
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for Problem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unopened(error) => write!(formatter, "cannot be opened: {error}"),
@@ -48,7 +48,7 @@ pub(crate) fn judge(
     plan: &Plan,
     file: &Path,
     progress: &Progress,
-) -> Result<Verdicts, Trouble> {
+) -> Result<Verdicts, Problem> {
     let read = deadline::within(end, || read(plan, file, progress))
         .unwrap_or_else(|passed| Ok(Err(format!("{passed}; the file was not read to its end"))))?;
     let (history, judged) = match read {
@@ -73,20 +73,20 @@ pub(crate) fn judge(
 }
 
 /// The history of a file, or the reason why its verdict is unknown.
-fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History, String>, Trouble> {
+fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History, String>, Problem> {
     #[expect(
         clippy::disallowed_methods,
         reason = "a command of its own, on a real disk"
     )]
     let opened = File::open(file);
-    let opened = opened.map_err(Trouble::Unopened)?;
+    let opened = opened.map_err(Problem::Unopened)?;
     let size = opened.metadata().map_or(0, |metadata| metadata.len());
     let input = BufReader::with_capacity(1 << 20, progress.reading(opened, size));
     let history = match read_within(input, plan.format, plan.limits) {
         Ok(history) => history,
         // The recording may be valid, so this is not bad input.
         Err(error) if error.fault == Fault::Memory => return Ok(Err(error.to_string())),
-        Err(error) => return Err(Trouble::Unread(error)),
+        Err(error) => return Err(Problem::Unread(error)),
     };
     if !plan.independent {
         return Ok(Ok(history));

@@ -9,7 +9,7 @@ use quorate_reports::{page, text};
 use serde_json::json;
 
 use crate::args::{Exit, Output, Plan};
-use crate::judge::{Trouble, Verdicts, judge};
+use crate::judge::{Problem, Verdicts, judge};
 use crate::progress;
 
 /// Judges every file. Returns the worst exit status.
@@ -41,7 +41,7 @@ pub(crate) fn run(plan: &Plan) -> Exit {
     worst
 }
 
-fn exit(judged: &Result<Verdicts, Trouble>) -> Exit {
+fn exit(judged: &Result<Verdicts, Problem>) -> Exit {
     match judged {
         Ok(Verdicts { report, .. }) => match report.verdict {
             Verdict::Pass => Exit::Pass,
@@ -77,7 +77,7 @@ fn lines(verdicts: &Verdicts, seconds: f64) -> String {
 fn print(
     output: Output,
     file: &Path,
-    judged: &Result<Verdicts, Trouble>,
+    judged: &Result<Verdicts, Problem>,
     seconds: f64,
 ) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
@@ -107,12 +107,12 @@ fn print(
         }
         (Output::Json, Err(error)) => {
             let place = match error {
-                Trouble::Unopened(_) => None,
-                Trouble::Unread(error) => Some((error.line, error.column)),
+                Problem::Unopened(_) => None,
+                Problem::Unread(error) => Some((error.line, error.column)),
             };
             let problem = match error {
-                Trouble::Unopened(_) => error.to_string(),
-                Trouble::Unread(error) => error.problem.clone(),
+                Problem::Unopened(_) => error.to_string(),
+                Problem::Unread(error) => error.problem.clone(),
             };
             let line = json!({
                 "file": file.display().to_string(),

@@ -29,13 +29,16 @@ pub(crate) enum Order {
         #[arg(long, short)]
         out: Option<PathBuf>,
     },
-    /// Adds up soaks of several machines or several scenarios.
+    /// Adds up soaks of one build, such as the shards of a night, and prints whether that build may
+    /// be released.
+    ///
+    /// Soaks of different builds are refused, and so is a soak that is named twice.
     Merge {
-        /// The soaks.
+        /// The soaks. A folder stands for all soaks in it.
         #[arg(required = true)]
         soaks: Vec<PathBuf>,
-        /// The file for the sum, as JSON.
-        #[arg(long, short)]
+        /// The folder for the sum: its JSON, its page, and the files of its failures.
+        #[arg(long, short, value_name = "FOLDER")]
         out: PathBuf,
     },
     /// Shows where two runs differ first, or what is new in the second of two soaks.

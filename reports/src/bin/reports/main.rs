@@ -1,7 +1,7 @@
 //! Reads the reports of runs: `reports render`, `merge`, `diff`, `trace` and `serve`.
 
 mod args;
-mod files;
+mod merge;
 mod perform;
 mod serve;
 

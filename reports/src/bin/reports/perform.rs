@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use quorate_reports::files::{self, Document, Problem};
 use quorate_reports::{RunDocument, diff, page, trace_events::trace_events};
 
 use crate::args::Order;
-use crate::files::{self, Document, Problem};
+use crate::merge::merge;
 use crate::serve;
 
 /// Executes a command and returns the exit status.
@@ -19,7 +20,7 @@ pub(crate) fn perform(order: Order) -> Result<ExitCode, Problem> {
             });
             wrote(&out, &render(&from)?)
         }
-        Order::Merge { soaks, out } => merge(&soaks, &out),
+        Order::Merge { soaks, out } => merge(&soaks, &out).map(|()| ExitCode::SUCCESS),
         Order::Diff { one, other } => differ(&one, &other),
         Order::Trace { run, out } => {
             let out = out.unwrap_or_else(|| run.with_extension("trace.json"));
@@ -50,22 +51,6 @@ pub(crate) fn render(from: &Path) -> Result<String, Problem> {
         }
     };
     page.map_err(|error| format!("{}: {error}", from.display()))
-}
-
-fn merge(soaks: &[std::path::PathBuf], out: &Path) -> Result<ExitCode, Problem> {
-    let mut sum: Option<quorate_reports::SoakDocument> = None;
-    for path in soaks {
-        let Document::Soak(soak) = files::read(path)? else {
-            return Err(format!("{}: this is one run and no soak", path.display()));
-        };
-        match &mut sum {
-            Some(sum) => sum.merge(soak),
-            None => sum = Some(soak),
-        }
-    }
-    let sum = sum.ok_or("there is nothing to merge")?;
-    let text = sum.write().map_err(|error| error.to_string())?;
-    wrote(out, &text)
 }
 
 fn differ(one: &Path, other: &Path) -> Result<ExitCode, Problem> {

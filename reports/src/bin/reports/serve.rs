@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_reports::files::{self, Problem};
 use quorate_reports::page;
 
-use crate::files::{self, Problem};
 use crate::perform::render;
 
 /// The longest head of a request.

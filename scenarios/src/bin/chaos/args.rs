@@ -1,20 +1,16 @@
 //! The command line: what the user typed, and what the program needs.
 
-use std::num::NonZeroUsize;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::thread::available_parallelism;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_reports::Exit;
 use quorate_scenarios::catalog;
 use quorate_scenarios::scenario::Refusal;
-use quorate_scenarios::soak::Soak;
 use quorate_scenarios::{EngineName, Overrides, Scenario};
 use quorate_sim::seed::Seed;
 
 use crate::explore::{Cover, Shrink};
-use crate::worker;
+use crate::soak_args::SoakArgs;
 
 /// Breaks clusters in simulated worlds, and judges what their clients saw.
 ///
@@ -53,41 +49,13 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         report: Option<PathBuf>,
     },
-    /// Runs many seeds, several at a time, and goes on after a failure.
+    /// Runs many seeds of many scenarios, several at a time, and goes on after a failure.
     ///
-    /// Prints a line of JSON for each run that did not pass, in the order of the seeds, and at the
-    /// end one with the sums. Standard error shows the progress. The exit status is that of the
-    /// worst run.
-    Soak {
-        /// A name from `chaos list`.
-        name: String,
-        /// The first seed, and the one after the last.
-        #[arg(long, value_name = "FROM..TO", value_parser = seeds)]
-        seeds: Range<u64>,
-        /// The engine of the simulated world: madsim, turmoil or both.
-        #[arg(long, default_value = "both", value_parser = worlds)]
-        world: Worlds,
-        /// Ends the soak with the first seed that does not pass.
-        #[arg(long)]
-        until_found: bool,
-        /// How many runs at a time, each in a process of its own [default: one for each processor]
-        #[arg(long, short, value_name = "NUMBER")]
-        jobs: Option<NonZeroUsize>,
-        /// Saves the soak in this folder: its JSON, a page that also lists the folder's earlier
-        /// soaks, and the page of one run for each kind of failure.
-        #[arg(long, value_name = "FOLDER")]
-        report: Option<PathBuf>,
-        /// The name of the tested commit or release in the report [default: the version of this
-        /// program]
-        #[arg(long, value_name = "NAME", default_value = env!("CARGO_PKG_VERSION"), hide_default_value = true)]
-        tested: String,
-    },
-    /// Performs runs for a soak.
-    #[command(name = worker::SUBCOMMAND, hide = true)]
-    ServeSoak {
-        /// A name from `chaos list`.
-        name: String,
-    },
+    /// Prints a line of JSON for each run that did not pass, and at the end one with the sums.
+    /// Standard error shows the progress. Two canaries test the harness first: one run must pass
+    /// and one must fail. SIGINT and SIGTERM end the soak with its sums and its page. The exit
+    /// status is that of the worst run.
+    Soak(SoakArgs),
     /// Makes a failing run small, and saves it as a scenario file.
     ///
     /// Drops faults, operations, clients, nodes and time while the run fails in the same way. In
@@ -141,45 +109,14 @@ pub(crate) enum Order {
         trace: Option<PathBuf>,
         report: Option<PathBuf>,
     },
-    /// Performs many runs, in `processes` processes at a time.
-    Soak {
-        soak: Soak,
-        processes: NonZeroUsize,
-        /// The folder of the report, and the name of the tested version.
-        report: Option<(PathBuf, String)>,
-    },
-    /// Performs the runs that a soak asks for.
-    ServeSoak(&'static Scenario),
+    /// Performs many runs of these scenarios.
+    Soak(SoakArgs, Vec<&'static Scenario>),
     /// Performs two runs and compares them.
     Twice(Target),
     /// Shrinks a failing run.
     Shrink(Shrink),
     /// Measures coverage.
     Coverage(Cover),
-}
-
-/// The engines of a soak.
-type Worlds = Vec<EngineName>;
-
-fn worlds(typed: &str) -> Result<Worlds, String> {
-    match typed {
-        "both" => Ok(EngineName::ALL.to_vec()),
-        name => Ok(vec![name.parse()?]),
-    }
-}
-
-pub(crate) fn seeds(typed: &str) -> Result<Range<u64>, String> {
-    let parsed = || {
-        let (from, to) = typed.split_once("..")?;
-        let range: Range<u64> = from.parse().ok()?..to.parse().ok()?;
-        (!range.is_empty()).then_some(range)
-    };
-    parsed().ok_or_else(|| format!("{typed:?} is not a range of seeds such as 1..1001"))
-}
-
-/// How many processors this program may use, or one if the system does not say.
-fn processors() -> NonZeroUsize {
-    available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
 /// A run.
@@ -251,25 +188,14 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
             trace,
             report,
         },
-        Command::Soak {
-            name,
-            seeds,
-            world,
-            until_found,
-            jobs,
-            report,
-            tested,
-        } => Order::Soak {
-            soak: Soak {
-                scenario: scenario(&name)?,
-                seeds,
-                worlds: world,
-                until_found,
-            },
-            processes: jobs.unwrap_or_else(processors),
-            report: report.map(|folder| (folder, tested)),
-        },
-        Command::ServeSoak { name } => Order::ServeSoak(scenario(&name)?),
+        Command::Soak(args) => {
+            let named = args.names.iter().map(|name| scenario(name));
+            let mut scenarios = named.collect::<Result<Vec<_>, _>>()?;
+            if scenarios.is_empty() {
+                scenarios.extend(catalog::ALL.iter());
+            }
+            Order::Soak(args, scenarios)
+        }
         Command::Shrink(shrink) => Order::Shrink(shrink),
         Command::Coverage(cover) => Order::Coverage(cover),
         Command::Twice { which } => Order::Twice(which.check()?),

@@ -14,8 +14,9 @@ use quorate_scenarios::{EngineName, Scenario, catalog};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
-use crate::args::{Target, Which, scenario, seeds};
+use crate::args::{Target, Which, scenario};
 use crate::perform::{attempt, save, say};
+use crate::soak_args::seeds;
 
 /// The arguments of `chaos shrink`.
 #[derive(Args, Debug)]

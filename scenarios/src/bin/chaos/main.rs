@@ -2,10 +2,12 @@
 
 mod args;
 mod explore;
+mod junit;
 mod perform;
 mod progress;
 mod save;
 mod soak;
+mod soak_args;
 mod worker;
 
 use std::process::ExitCode;

@@ -13,7 +13,7 @@ use quorate_sim::determinism::same;
 use quorate_sim::trace::Keep;
 
 use crate::args::{Order, Output, Target};
-use crate::{soak, worker};
+use crate::soak;
 
 /// How many of its last events a single run keeps. The digest covers all.
 const KEPT: usize = 100;
@@ -37,12 +37,7 @@ pub(crate) fn perform(order: &Order) -> Exit {
             let files = [history, trace, report].map(|file| file.as_deref());
             once(target, *output, files)
         }
-        Order::Soak {
-            soak,
-            processes,
-            report,
-        } => soak::soak(soak, *processes, report.as_ref()),
-        Order::ServeSoak(scenario) => worker::serve(scenario),
+        Order::Soak(args, scenarios) => soak::soak(args, scenarios),
         Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
         Order::Coverage(cover) => cover.perform().unwrap_or_else(|exit| exit),
         Order::Twice(target) => twice(target),

@@ -21,7 +21,10 @@ pub(crate) struct Progress {
 /// The runs that have ended, in any order.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
-    total: u64,
+    /// The number of all runs, if the seeds limit it.
+    total: Option<u64>,
+    /// How long runs are started, if that is limited.
+    lasts: Option<Duration>,
     done: u64,
     failed: u64,
     unknown: u64,
@@ -29,16 +32,17 @@ struct Counts {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a person waits in real time")]
-fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
 impl Progress {
-    pub(crate) fn new(total: u64) -> Self {
+    pub(crate) fn new(total: Option<u64>, lasts: Option<Duration>) -> Self {
         let now = now();
         Self {
             counts: Counts {
                 total,
+                lasts,
                 ..Counts::default()
             },
             started: now,
@@ -60,7 +64,7 @@ impl Progress {
     }
 
     /// The time until the counts are shown again.
-    pub(crate) fn pause(&self) -> Duration {
+    fn pause(&self) -> Duration {
         let every = if self.is_terminal {
             ON_TERMINAL
         } else {
@@ -97,6 +101,7 @@ impl Counts {
     fn line(&self, elapsed: Duration) -> String {
         let Self {
             total,
+            lasts,
             done,
             failed,
             unknown,
@@ -104,14 +109,20 @@ impl Counts {
         } = *self;
         let seconds = elapsed.as_secs_f64().max(0.001);
         let rate = done as f64 / seconds;
-        let left = if done == 0 {
-            "unknown time left".to_owned()
-        } else {
-            let left = total.saturating_sub(done) as f64 / rate;
-            format!("{} left", rough(left))
-        };
+        let by_runs = total
+            .filter(|_| done > 0)
+            .map(|total| total.saturating_sub(done) as f64 / rate);
+        let by_time = lasts.map(|lasts| lasts.saturating_sub(elapsed).as_secs_f64());
+        let left = by_runs.into_iter().chain(by_time).reduce(f64::min);
+        let left = format!(
+            "{} left",
+            left.map_or_else(|| "unknown time".to_owned(), rough)
+        );
+        let total = total
+            .map(|total| format!(" of {total}"))
+            .unwrap_or_default();
         format!(
-            "{done} of {total} runs, {rate:.1} a second: {failed} failed, {unknown} unknown, {not_run} not run; {left}"
+            "{done}{total} runs, {rate:.1} a second: {failed} failed, {unknown} unknown, {not_run} not run; {left}"
         )
     }
 }
@@ -133,7 +144,7 @@ mod tests {
     #[test]
     fn line_says_how_fast_runs_end_and_how_long_the_others_take() {
         let mut counts = Counts {
-            total: 1000,
+            total: Some(1000),
             ..Counts::default()
         };
         assert_eq!(
@@ -144,6 +155,11 @@ mod tests {
         assert_eq!(
             counts.line(Duration::from_secs(10)),
             "100 of 1000 runs, 10.0 a second: 2 failed, 0 unknown, 0 not run; 1 min 30 s left"
+        );
+        (counts.total, counts.lasts) = (None, Some(Duration::from_secs(30)));
+        assert_eq!(
+            counts.line(Duration::from_secs(10)),
+            "100 runs, 10.0 a second: 2 failed, 0 unknown, 0 not run; 20 s left"
         );
         assert_eq!(rough(59.4), "59 s");
         assert_eq!(rough(7_300.0), "2 h 1 min");

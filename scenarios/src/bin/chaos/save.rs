@@ -1,151 +1,95 @@
-//! Saves a soak: its JSON, its page, and the page of a run for each way to fail.
+//! Saves a soak while it runs: its JSON, its page and its `JUnit` file.
+//!
+//! Each file is written under another name and then renamed. So a soak that is killed leaves the
+//! files of its last save.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a command of its own, on a real disk and a real clock"
-)]
+use std::io::{self, Read};
+use std::path::PathBuf;
 
-use std::fs;
-use std::io::Write;
-use std::path::Path;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use quorate_reports::files::{self, Problem};
+use quorate_reports::{RunReport, SoakDocument, page};
 
-use quorate_reports::{SoakDocument, page};
-use quorate_scenarios::soak::Soak;
-use quorate_sim::seed::Seed;
-use quorate_sim::trace::Keep;
+use crate::junit::junit;
 
-use crate::args::Target;
-use crate::perform::{attempt, save, save_page};
-
-/// The most failures of a soak that get a page of their own.
-const PAGES: usize = 20;
-
-/// When a soak began.
-pub(crate) struct Begun {
-    at: SystemTime,
-    clock: Instant,
+/// The places where a soak is saved.
+pub(crate) struct Saver {
+    folder: Option<PathBuf>,
+    junit: Option<PathBuf>,
+    /// The soaks that the folder held at the beginning.
+    earlier: Vec<SoakDocument>,
 }
 
-impl Begun {
-    pub(crate) fn now() -> Self {
-        Self {
-            at: SystemTime::now(),
-            clock: Instant::now(),
+impl Saver {
+    /// Creates the folder and reads its soaks. Soaks of another build than `build` are announced on
+    /// standard error.
+    pub(crate) fn open(
+        folder: Option<PathBuf>,
+        junit: Option<PathBuf>,
+        build: &str,
+    ) -> Result<Self, Problem> {
+        let mut earlier = Vec::new();
+        if let Some(folder) = &folder {
+            files::create(folder)?;
+            earlier = files::soaks(folder)?;
+            let others = earlier.iter().filter(|soak| soak.build != build).count();
+            if others > 0 {
+                eprintln!(
+                    "chaos: {others} of the soaks in {} are of another build; the page lists them \
+                     apart, and they count for nothing",
+                    folder.display()
+                );
+            }
+        }
+        Ok(Self {
+            folder,
+            junit,
+            earlier,
+        })
+    }
+
+    /// The name and the path for a file about a run, if there is a folder. The name holds the
+    /// build, because the same seed is another run on another build.
+    pub(crate) fn file(
+        &self,
+        build: &str,
+        run: &RunReport,
+        extension: &str,
+    ) -> Option<(String, PathBuf)> {
+        let scenario = run
+            .scenario
+            .replace(|letter: char| !letter.is_alphanumeric(), "-");
+        let name = format!("{scenario}-{}-{}-{build}.{extension}", run.seed, run.world);
+        let path = self.folder.as_ref()?.join(&name);
+        Some((name, path))
+    }
+
+    /// Writes all files of a soak that has one shard.
+    pub(crate) fn save(&self, soak: &SoakDocument) -> Result<(), Problem> {
+        if let Some(folder) = &self.folder {
+            let text = soak.write().map_err(|error| error.to_string())?;
+            files::write(
+                &folder.join(format!("soak-{}.json", soak.shards[0].id)),
+                &text,
+            )?;
+            let html = page::soak(soak, &self.earlier).map_err(|error| error.to_string())?;
+            files::write(&folder.join("index.html"), &html)?;
+        }
+        match &self.junit {
+            Some(path) => files::write(path, &junit(soak)?),
+            None => Ok(()),
         }
     }
-
-    /// The time as `2026-12-18T03:00:00Z`.
-    fn text(&self) -> String {
-        let since = self.at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let seconds = since.as_secs();
-        let (year, month, day) = date(seconds / 86_400);
-        let (hour, minute) = (seconds / 3600 % 24, seconds / 60 % 60);
-        format!(
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z",
-            seconds % 60
-        )
-    }
 }
 
-/// The date `days` days after the beginning of 1970.
-///
-/// Years are counted from March, so that a leap day is the last day of a year. Four hundred years
-/// have 146,097 days.
-const fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, later) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
-    };
-    (era * 400 + year + later, month, day)
-}
-
-/// Saves the soak in a folder, which is made if it is not there.
-pub(crate) fn save_soak(
-    order: &Soak,
-    mut soak: SoakDocument,
-    begun: &Begun,
-    folder: &Path,
-    tested: &str,
-) -> Result<(), String> {
-    let at = |error: std::io::Error| format!("{}: {error}", folder.display());
-    fs::create_dir_all(folder).map_err(at)?;
-    soak.at = begun.text();
-    tested.clone_into(&mut soak.version);
-    soak.seconds = begun.clock.elapsed().as_secs_f64();
-    let (name, seeds) = (order.scenario.arguments.as_str(), &order.seeds);
-    soak.repeat = format!("chaos soak {name} --seeds {}..{}", seeds.start, seeds.end);
-    for failure in soak.failures.iter_mut().take(PAGES) {
-        let run = &failure.cheapest;
-        let Ok(world) = run.world.parse() else {
-            continue;
-        };
-        let target = Target {
-            scenario: order.scenario,
-            seed: Seed::new(run.seed),
-            world,
-        };
-        // A run in which the harness panics has no page. The panic is printed already.
-        let Some(again) = attempt(&target, Keep::All) else {
-            continue;
-        };
-        let file = format!("{name}-{}-{world}.html", run.seed);
-        save_page(&target, &again, &folder.join(&file))?;
-        failure.page = Some(file);
-    }
-    let others = soaks(folder).map_err(at)?;
-    let text = soak.write().map_err(|error| error.to_string())?;
-    let html = page::soak(&soak, &others).map_err(|error| error.to_string())?;
-    let stem = format!("soak-{}-{name}", soak.at.replace(':', ""));
-    for (file, text) in [
-        (format!("{stem}.json"), text),
-        ("index.html".to_owned(), html),
-    ] {
-        save(Some(&folder.join(file)), |mut out| {
-            out.write_all(text.as_bytes())?;
-            out.flush()
-        })?;
-    }
-    Ok(())
-}
-
-/// The soaks that a folder holds. Other files are left out.
-fn soaks(folder: &Path) -> std::io::Result<Vec<SoakDocument>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|end| end == "json")
-            && let Ok(text) = fs::read_to_string(&path)
-        {
-            found.extend(SoakDocument::read(&text));
-        }
-    }
-    Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::date;
-
-    #[test]
-    fn days_have_their_dates() {
-        let table = [
-            (0, (1970, 1, 1)),
-            (58, (1970, 2, 28)),
-            (59, (1970, 3, 1)),
-            (11_016, (2000, 2, 29)),
-            (11_017, (2000, 3, 1)),
-            (20_440, (2025, 12, 18)),
-        ];
-        for (days, expected) in table {
-            assert_eq!(date(days), expected, "{days}");
+/// A checksum of this program's file.
+pub(crate) fn build() -> io::Result<String> {
+    #[expect(clippy::disallowed_methods, reason = "the program is on a real disk")]
+    let mut file = std::fs::File::open(std::env::current_exe()?)?;
+    let (mut checksum, mut buffer) = (crc32fast::Hasher::new(), vec![0; 1 << 16]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(format!("{:08x}", checksum.finalize())),
+            length => checksum.update(&buffer[..length]),
         }
     }
 }

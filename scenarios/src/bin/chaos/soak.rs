@@ -1,124 +1,376 @@
-//! Performs a soak: many runs at a time, reported in the order of their seeds.
+//! Performs a soak: starts runs as child processes, adds up their reports, and saves the sum.
 
-use std::collections::BTreeMap;
-use std::iter::Enumerate;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Mutex, PoisonError};
-use std::thread;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate_reports::soak::{Canary, Ending, Shard};
 use quorate_reports::{Exit, RunReport, SoakDocument, Verdict, json};
-use quorate_scenarios::EngineName;
-use quorate_scenarios::soak::{Soak, Tally};
-use quorate_sim::seed::Seed;
+use quorate_scenarios::coverage::Coverage;
+use quorate_scenarios::run::not_run;
+use quorate_scenarios::soak::{Rota, Sharing, Turn};
+use quorate_scenarios::{Scenario, catalog};
+use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::args::Target;
 use crate::perform::say;
-use crate::progress::Progress;
-use crate::save::{Begun, save_soak};
-use crate::worker::Worker;
+use crate::progress::{Progress, now};
+use crate::save::{Saver, build};
+use crate::soak_args::SoakArgs;
+use crate::worker::{Ended, Workers};
 
-/// Performs all runs in `processes` worker processes. Prints a line for each run that did not pass,
-/// and the sums.
-///
-/// The output does not depend on the number of workers, because reports are printed in the order of
-/// the runs.
-pub(crate) fn soak(
-    order: &Soak,
-    processes: NonZeroUsize,
-    report: Option<&(PathBuf, String)>,
-) -> Exit {
-    let begun = Begun::now();
-    let workers: Vec<Worker> = (0..processes.get()).map(|_| Worker::default()).collect();
-    let runs = Mutex::new(order.runs().enumerate());
-    let (sender, reports) = channel();
-    let (tally, document) = thread::scope(|scope| {
-        for worker in &workers {
-            let (sender, runs) = (sender.clone(), &runs);
-            scope.spawn(move || work(order, worker, runs, &sender));
-        }
-        // The channel is closed when the last worker has ended.
-        drop(sender);
-        let collected = collect(order, &reports);
-        drop(reports);
-        // With `--until-found` some workers are still busy.
-        for worker in &workers {
-            worker.end();
-        }
-        collected
-    });
-    let silent: Vec<&str> = tally.silent().collect();
-    if !silent.is_empty() {
-        eprintln!("faults that never struck: {}", silent.join(", "));
-    }
-    say(&tally.line());
-    if let Some((folder, tested)) = report
-        && let Err(reason) = save_soak(order, document, &begun, folder, tested)
-    {
-        eprintln!("chaos: {reason}");
-        return tally.exit().max(Exit::Harness);
-    }
-    tally.exit()
+/// The scenarios whose verdict with seed 1 is known.
+const CANARIES: [(&str, Verdict); 2] = [("smoke", Verdict::Pass), ("lying-disks", Verdict::Fail)];
+/// The most kinds of failures that are shrunk.
+const SHRUNK: usize = 5;
+/// The most kinds of failures that get a page.
+const PAGES: usize = 20;
+/// The time after which a run is taken to hang. A run takes a few seconds.
+const RUN_TIMEOUT: Duration = Duration::from_secs(600);
+/// The longest time between two saves.
+const SAVE_INTERVAL: Duration = Duration::from_secs(20);
+/// How soon a signal is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The work of a child process.
+enum Job {
+    /// The run with this number in the order of their starts.
+    Run(u64, Turn),
+    /// The canary at this place in the document.
+    Canary(usize),
+    /// The run is repeated to write its page into the file of this name.
+    Page(Box<RunReport>, Turn, String),
+    /// The run, which has the page of the first name, is shrunk into the file of the second name.
+    Shrink(Box<RunReport>, String, String),
 }
 
-/// Performs one run after the other, until there are no more or the soak has ended.
-fn work(
-    order: &Soak,
-    worker: &Worker,
-    runs: &Mutex<Enumerate<impl Iterator<Item = (Seed, EngineName)>>>,
-    reports: &Sender<(usize, RunReport)>,
-) {
-    let mut pipes = None;
-    let next = || runs.lock().unwrap_or_else(PoisonError::into_inner).next();
-    while let Some((number, (seed, world))) = next() {
-        let target = Target {
-            scenario: order.scenario,
-            seed,
-            world,
-        };
-        let report = worker.run(&mut pipes, &target);
-        if reports.send((number, report)).is_err() {
-            break;
+/// A soak while it runs.
+struct Soak<'a> {
+    args: &'a SoakArgs,
+    scenarios: &'a [&'static Scenario],
+    rota: Rota,
+    workers: Workers<Job>,
+    /// Jobs that start before the next run, with their command lines.
+    chores: VecDeque<(Job, Vec<String>)>,
+    /// Reports by the number of their run. They wait until all earlier runs are printed.
+    unprinted: BTreeMap<u64, (Turn, RunReport)>,
+    started: u64,
+    printed: u64,
+    /// Whether `--until-found` has found its run.
+    is_found: bool,
+    pages: usize,
+    shrunk: usize,
+    document: SoakDocument,
+    saver: Saver,
+    progress: Progress,
+    begun: Instant,
+    /// When the files are written next.
+    save_at: Instant,
+}
+
+/// Performs the soak. Prints a line for each run that did not pass, and the sums.
+pub(crate) fn soak(args: &SoakArgs, scenarios: &[&'static Scenario]) -> Exit {
+    let stop = Arc::new(AtomicBool::new(false));
+    let prepared = [SIGINT, SIGTERM]
+        .into_iter()
+        .try_for_each(|signal| signal_hook::flag::register(signal, Arc::clone(&stop)).map(drop))
+        .map_err(|error| format!("signals cannot be handled: {error}"))
+        .and_then(|()| Soak::new(args, scenarios));
+    let mut soak = match prepared {
+        Ok(soak) => soak,
+        Err(problem) => {
+            eprintln!("chaos: {problem}");
+            return Exit::Harness;
         }
+    };
+    let ending = soak.run(&stop);
+    soak.finish(ending)
+}
+
+impl<'a> Soak<'a> {
+    /// Saves the empty soak, so that a wrong path shows at once and not after hours.
+    fn new(args: &'a SoakArgs, scenarios: &'a [&'static Scenario]) -> Result<Self, String> {
+        #[expect(clippy::disallowed_methods, reason = "a soak has a real date")]
+        let date = SystemTime::now();
+        let since_1970 = date.duration_since(UNIX_EPOCH).unwrap_or_default();
+        // No soak makes a million runs a second, so a later soak repeats no seed of this one.
+        let fresh = since_1970.as_secs() * 1_000_000;
+        let seeds = args.seeds.clone().unwrap_or(fresh..fresh + 1_000_000_000);
+        let sharing = args.lasts.map_or(Sharing::Seeds, |_| Sharing::Time);
+        let weights = scenarios.iter().map(|scenario| scenario.weight);
+        let rota = Rota::new(weights, sharing, &seeds, args.shard, args.world.clone());
+
+        let at = humantime::format_rfc3339_seconds(date).to_string();
+        let mut document = SoakDocument::new(&at, &args.tested);
+        document.build =
+            build().map_err(|error| format!("this program cannot be read: {error}"))?;
+        document.repeat = repeat(args, &seeds);
+        document.shards.push(Shard {
+            id: format!(
+                "{}-{:06}-{}",
+                at.replace(':', ""),
+                since_1970.subsec_micros(),
+                args.shard.index
+            ),
+            index: args.shard.index,
+            of: args.shard.of.get(),
+            ending: Ending::Unfinished,
+        });
+        document.catalogue = catalog::ALL.iter().map(|one| one.name.clone()).collect();
+        let coverage = Coverage::of(&Vec::from_iter(catalog::ALL.iter()));
+        document.places = coverage.unreached().map(str::to_owned).collect();
+        for scenario in scenarios {
+            document.expect(&scenario.name, []);
+        }
+        let mut chores = VecDeque::new();
+        for (place, (name, expected)) in CANARIES.into_iter().enumerate() {
+            let arguments = run_arguments(name, 1, args.world[0].name());
+            document.canaries.push(Canary {
+                repeat: format!("chaos {}", arguments[..6].join(" ")),
+                expected,
+                verdict: None,
+            });
+            chores.push_back((Job::Canary(place), arguments));
+        }
+        let saver = Saver::open(args.report.clone(), args.junit.clone(), &document.build)?;
+        saver.save(&document)?;
+        Ok(Self {
+            args,
+            scenarios,
+            progress: Progress::new(args.seeds.as_ref().map(|_| rota.runs()), args.lasts),
+            rota,
+            workers: Workers::new(),
+            chores,
+            unprinted: BTreeMap::new(),
+            started: 0,
+            printed: 0,
+            is_found: false,
+            pages: 0,
+            shrunk: 0,
+            document,
+            saver,
+            begun: now(),
+            save_at: now() + SAVE_INTERVAL,
+        })
+    }
+
+    /// Keeps all workers busy until there is no more work, or until `stop` is set.
+    fn run(&mut self, stop: &AtomicBool) -> Ending {
+        let jobs = self.args.jobs.or_else(|| available_parallelism().ok());
+        let jobs = jobs.map_or(1, NonZeroUsize::get);
+        loop {
+            while self.workers.busy() < jobs
+                && let Some((job, arguments)) = self.next()
+            {
+                let timeout = match job {
+                    Job::Shrink(..) => RUN_TIMEOUT + self.args.shrink_within,
+                    _ => RUN_TIMEOUT,
+                };
+                self.workers.start(job, &arguments, timeout);
+            }
+            if self.workers.busy() == 0 {
+                return Ending::Finished;
+            }
+            let ended = self.workers.wait(POLL_INTERVAL);
+            // A service manager signals the children too. Their death is no result then.
+            if stop.load(Ordering::SeqCst) {
+                return Ending::Stopped;
+            }
+            if let Some(ended) = ended {
+                self.take(ended);
+            }
+            self.progress.show();
+            if self.save_at <= now() {
+                // The next save may succeed, and the last one decides the exit status.
+                let _ = self.save();
+            }
+        }
+    }
+
+    fn next(&mut self) -> Option<(Job, Vec<String>)> {
+        if let Some(chore) = self.chores.pop_front() {
+            return Some(chore);
+        }
+        if self.is_found
+            || self
+                .args
+                .lasts
+                .is_some_and(|lasts| now() - self.begun >= lasts)
+        {
+            return None;
+        }
+        let turn = self.rota.next()?;
+        self.started += 1;
+        Some((Job::Run(self.started - 1, turn), self.arguments(turn)))
+    }
+
+    fn arguments(&self, turn: Turn) -> Vec<String> {
+        let name = &self.scenarios[turn.scenario].arguments;
+        run_arguments(name, turn.seed.number(), turn.world.name())
+    }
+
+    /// Takes the result of a job.
+    fn take(&mut self, ended: Ended<Job>) {
+        let report = json::read(&ended.last_line).ok();
+        match ended.job {
+            Job::Run(number, turn) => {
+                let report = report.unwrap_or_else(|| {
+                    let reason = format!("the process of the run left no report: {}", ended.status);
+                    not_run(self.scenarios[turn.scenario], turn.seed, turn.world, reason)
+                });
+                self.rota.charge(turn, report.cpu_seconds);
+                self.progress.count(report.verdict);
+                if !self.args.until_found {
+                    self.count(turn, &report);
+                }
+                self.unprinted.insert(number, (turn, report));
+                self.print_in_order();
+            }
+            Job::Canary(place) => {
+                let verdict = report.map_or(Verdict::NotRun, |report| report.verdict);
+                self.document.canaries[place].verdict = Some(verdict);
+            }
+            Job::Page(run, turn, name) => {
+                if report.is_some_and(|again| again.verdict == run.verdict) {
+                    self.document.attach(&run, Some(name.clone()), None);
+                    self.save_at = now();
+                    self.shrink(run, turn, name);
+                }
+            }
+            Job::Shrink(run, page, name) => {
+                if ended.last_line.starts_with("repeat: ") {
+                    self.document.attach(&run, Some(page), Some(name));
+                    self.save_at = now();
+                }
+            }
+        }
+    }
+
+    /// Queues the job that shrinks a failed run, unless enough have been shrunk.
+    fn shrink(&mut self, run: Box<RunReport>, turn: Turn, page: String) {
+        let seconds = self.args.shrink_within.as_secs();
+        if run.verdict == Verdict::Fail
+            && seconds > 0
+            && self.shrunk < SHRUNK
+            && let Some((name, path)) = self.saver.file(&self.document.build, &run, "toml")
+        {
+            self.shrunk += 1;
+            let mut arguments = vec!["shrink".to_owned()];
+            arguments.extend_from_slice(&self.arguments(turn)[1..6]);
+            arguments.extend([
+                format!("--within={seconds}s"),
+                format!("--to={}", path.display()),
+            ]);
+            self.chores
+                .push_back((Job::Shrink(run, page, name), arguments));
+        }
+    }
+
+    /// Prints reports in the order of their runs, so that the output does not depend on the number
+    /// of workers. With `--until-found` the runs after the found one are not counted either.
+    fn print_in_order(&mut self) {
+        while !self.is_found
+            && let Some((turn, report)) = self.unprinted.remove(&self.printed)
+        {
+            self.printed += 1;
+            self.print(&report);
+            if self.args.until_found {
+                self.count(turn, &report);
+                self.is_found = report.verdict != Verdict::Pass;
+            }
+        }
+        if self.is_found {
+            self.workers.cancel(|job| matches!(job, Job::Run(..)));
+            self.unprinted.clear();
+        }
+    }
+
+    fn print(&self, report: &RunReport) {
+        if report.verdict != Verdict::Pass {
+            self.progress.clear();
+            say(&json::line(report).unwrap_or_else(|error| error.to_string()));
+        }
+    }
+
+    /// Adds a run to the sums. The first run of a kind of failure is saved and gets a page.
+    fn count(&mut self, turn: Turn, report: &RunReport) {
+        let options = self.scenarios[turn.scenario].options(turn.seed);
+        self.document.expect(&report.scenario, options.strikes());
+        if !self.document.add(report) {
+            return;
+        }
+        self.save_at = now();
+        if report.verdict != Verdict::NotRun
+            && self.pages < PAGES
+            && let Some((name, path)) = self.saver.file(&self.document.build, report, "html")
+        {
+            self.pages += 1;
+            let mut arguments = self.arguments(turn);
+            arguments.extend(["--report".to_owned(), path.display().to_string()]);
+            self.chores
+                .push_back((Job::Page(Box::new(report.clone()), turn, name), arguments));
+        }
+    }
+
+    fn save(&mut self) -> Result<(), String> {
+        self.save_at = now() + SAVE_INTERVAL;
+        self.document.seconds = (now() - self.begun).as_secs_f64();
+        let saved = self.saver.save(&self.document);
+        saved.inspect_err(|problem| eprintln!("chaos: {problem}"))
+    }
+
+    /// Ends all children, saves the soak and prints its sums.
+    fn finish(mut self, ending: Ending) -> Exit {
+        self.workers.cancel(|_| true);
+        for (turn, report) in std::mem::take(&mut self.unprinted).into_values() {
+            self.print(&report);
+            if self.args.until_found {
+                self.count(turn, &report);
+            }
+        }
+        self.progress.clear();
+        self.document.shards[0].ending = ending;
+        let saved = self.save();
+        let document = &self.document;
+        for canary in document.canaries.iter().filter(|canary| !canary.behaved()) {
+            eprintln!("chaos: {canary}");
+        }
+        let never = document.never();
+        if !never.is_empty() {
+            eprintln!("faults that never struck: {}", never.join(", "));
+        }
+        eprintln!("may we release? {}", document.answer());
+        say(&document.line());
+        document
+            .exit()
+            .max(saved.map_or(Exit::Harness, |()| Exit::Pass))
     }
 }
 
-/// Counts and prints reports in the order of their runs. With `until_found`, the first run that did
-/// not pass is the last.
-fn collect(order: &Soak, reports: &Receiver<(usize, RunReport)>) -> (Tally, SoakDocument) {
-    let mut tally = Tally::default();
-    let mut document = SoakDocument::new("", "");
-    let mut progress = Progress::new(order.count());
-    let mut early = BTreeMap::new();
-    let mut next = 0;
-    loop {
-        match reports.recv_timeout(progress.pause()) {
-            Ok((number, report)) => {
-                progress.count(report.verdict);
-                early.insert(number, report);
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => break,
-        }
-        while let Some(report) = early.remove(&next) {
-            next += 1;
-            let options = order.scenario.options(Seed::new(report.seed));
-            tally.expect(&options);
-            tally.add(&report);
-            document.expect(&order.scenario.name, options.strikes());
-            document.add(&report);
-            if report.verdict == Verdict::Pass {
-                continue;
-            }
-            progress.clear();
-            say(&json::line(&report).unwrap_or_else(|error| error.to_string()));
-            if order.until_found {
-                return (tally, document);
-            }
-        }
-        progress.show();
+/// The command line of a run whose last line is its report.
+fn run_arguments(scenario: &str, seed: u64, world: &str) -> Vec<String> {
+    let seed = seed.to_string();
+    let arguments = [
+        "run", scenario, "--seed", &seed, "--world", world, "-o", "json",
+    ];
+    arguments.map(str::to_owned).into()
+}
+
+/// The command that repeats the soak.
+fn repeat(args: &SoakArgs, seeds: &Range<u64>) -> String {
+    let mut words = vec!["chaos soak".to_owned()];
+    words.extend(args.names.iter().cloned());
+    words.push(format!("--seeds {}..{}", seeds.start, seeds.end));
+    let lasts = args.lasts.map(humantime::format_duration);
+    words.extend(lasts.map(|lasts| format!("--for {}", lasts.to_string().replace(' ', ""))));
+    if args.shard.of.get() > 1 {
+        words.push(format!("--shard {}/{}", args.shard.index, args.shard.of));
     }
-    progress.clear();
-    (tally, document)
+    if let [world] = args.world[..] {
+        words.push(format!("--world {world}"));
+    }
+    words.join(" ")
 }

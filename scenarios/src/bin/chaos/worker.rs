@@ -1,128 +1,140 @@
-//! Worker processes of a soak. Each performs one run at a time and answers with its report.
+//! The child processes of a soak. Each is this program with the command line of one run.
 //!
-//! Runs in processes share nothing. Threads would share SQLite's random generator and the
-//! allocator, and a run that aborts would end the whole soak.
-//!
-//! A request is a line `SEED WORLD` on the worker's standard input. The answer is the report as one
-//! line of JSON on its standard output. A worker ends when its input ends.
+//! Runs in processes share nothing, so a run in a soak is the run that its command repeats. A run
+//! that aborts or hangs costs only its own result.
 
-use std::io::{self, BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Read};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use quorate_reports::{Exit, RunReport, json};
-use quorate_scenarios::run::not_run;
-use quorate_scenarios::{EngineName, Scenario};
-use quorate_sim::seed::Seed;
-use quorate_sim::trace::Keep;
+use crate::progress::now;
 
-use crate::args::Target;
-use crate::perform::attempt;
+/// The running children, each with the job that it does.
+pub(crate) struct Workers<Job> {
+    running: BTreeMap<u64, Worker<Job>>,
+    started: u64,
+    /// Jobs whose process could not be started.
+    unstarted: VecDeque<Ended<Job>>,
+    sender: Sender<(u64, String)>,
+    outputs: Receiver<(u64, String)>,
+}
 
-/// The subcommand that makes this program a worker.
-pub(crate) const SUBCOMMAND: &str = "soak-worker";
+struct Worker<Job> {
+    job: Job,
+    process: Child,
+    deadline: Instant,
+}
 
-/// Performs the runs that the standard input asks for.
-pub(crate) fn serve(scenario: &'static Scenario) -> Exit {
-    for request in io::stdin().lines() {
-        let request = request.ok();
-        let Some((seed, world)) = request.as_deref().and_then(parse) else {
-            eprintln!("chaos: {SUBCOMMAND} expects lines such as \"7 madsim\"");
-            return Exit::Usage;
-        };
-        let target = Target {
-            scenario,
-            seed,
-            world,
-        };
-        // A soak that has ended reads no more answers.
-        if writeln!(io::stdout(), "{}", answer(&target)).is_err() {
-            break;
+/// A job whose process has ended.
+pub(crate) struct Ended<Job> {
+    pub(crate) job: Job,
+    /// The last line of the standard output.
+    pub(crate) last_line: String,
+    /// How the process ended, in words.
+    pub(crate) status: String,
+}
+
+impl<Job> Workers<Job> {
+    pub(crate) fn new() -> Self {
+        let (sender, outputs) = channel();
+        Self {
+            running: BTreeMap::new(),
+            started: 0,
+            unstarted: VecDeque::new(),
+            sender,
+            outputs,
         }
     }
-    Exit::Pass
-}
 
-fn parse(request: &str) -> Option<(Seed, EngineName)> {
-    let (seed, world) = request.split_once(' ')?;
-    Some((seed.parse().ok()?, world.parse().ok()?))
-}
-
-fn answer(target: &Target) -> String {
-    let broken = |reason: String| not_run(target.scenario, target.seed, target.world, reason);
-    let report = match attempt(target, Keep::Last(1)) {
-        Some(run) => run.report,
-        None => broken("the harness panicked; standard error has the message".to_owned()),
-    };
-    let line = json::line(&report);
-    line.unwrap_or_else(|error| {
-        let reason = format!("the report cannot be written: {error}");
-        json::line(&broken(reason)).expect("a report without numbers can be written")
-    })
-}
-
-/// A place for one worker process at a time. If the process has died, the next run starts another
-/// one.
-#[derive(Default)]
-pub(crate) struct Worker {
-    process: Mutex<Option<Child>>,
-}
-
-/// The standard input and output of a worker process.
-pub(crate) struct Pipes {
-    requests: ChildStdin,
-    answers: BufReader<ChildStdout>,
-}
-
-impl Worker {
-    /// Performs a run in the worker process, and starts that first if there is none. If the process
-    /// dies, the report says so.
-    pub(crate) fn run(&self, pipes: &mut Option<Pipes>, target: &Target) -> RunReport {
-        let asked = self.ask(pipes, target);
-        asked.unwrap_or_else(|error| {
-            *pipes = None;
-            let reason = match self.end() {
-                Some(status) => format!("the process of the run failed ({status}): {error}"),
-                None => format!("no process could be started for the run: {error}"),
-            };
-            not_run(target.scenario, target.seed, target.world, reason)
-        })
+    /// The number of jobs that [`wait`](Self::wait) has not returned yet.
+    pub(crate) fn busy(&self) -> usize {
+        self.running.len() + self.unstarted.len()
     }
 
-    fn ask(&self, pipes: &mut Option<Pipes>, target: &Target) -> io::Result<RunReport> {
-        let pipes = match pipes {
-            Some(pipes) => pipes,
-            none => none.insert(self.start(target.scenario)?),
-        };
-        writeln!(pipes.requests, "{} {}", target.seed, target.world)?;
-        let mut answer = String::new();
-        if pipes.answers.read_line(&mut answer)? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+    /// Starts this program with `arguments`. The process is killed after `timeout`.
+    pub(crate) fn start(&mut self, job: Job, arguments: &[String], timeout: Duration) {
+        self.started += 1;
+        match self.spawn(arguments) {
+            Ok(process) => {
+                let deadline = now() + timeout;
+                let worker = Worker {
+                    job,
+                    process,
+                    deadline,
+                };
+                self.running.insert(self.started, worker);
+            }
+            Err(error) => self.unstarted.push_back(Ended {
+                job,
+                last_line: String::new(),
+                status: format!("it could not be started: {error}"),
+            }),
         }
-        json::read(&answer).map_err(io::Error::other)
     }
 
-    fn start(&self, scenario: &Scenario) -> io::Result<Pipes> {
+    fn spawn(&self, arguments: &[String]) -> io::Result<Child> {
+        // Ctrl-C reaches a whole process group. A child that died of it would count as a failure of
+        // the harness, so each child has a group of its own.
         let mut process = Command::new(std::env::current_exe()?)
-            .args([SUBCOMMAND, &scenario.arguments])
-            .stdin(Stdio::piped())
+            .args(arguments)
+            .process_group(0)
+            .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()?;
-        let pipes = process.stdin.take().zip(process.stdout.take());
-        *self.process.lock().unwrap_or_else(PoisonError::into_inner) = Some(process);
-        let (requests, answers) = pipes.expect("both were asked for");
-        Ok(Pipes {
-            requests,
-            answers: BufReader::new(answers),
+        let mut pipe = process.stdout.take().expect("the output is piped");
+        let (number, sender) = (self.started, self.sender.clone());
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a real process writes to the pipe"
+        )]
+        thread::spawn(move || {
+            let mut output = Vec::new();
+            // An output that is cut off holds no report, and the caller sees that.
+            let _ = pipe.read_to_end(&mut output);
+            let output = String::from_utf8_lossy(&output);
+            let _ = sender.send((number, output.lines().last().unwrap_or_default().to_owned()));
+        });
+        Ok(process)
+    }
+
+    /// Waits at most `timeout` for a job to end, and kills the processes that are overdue.
+    pub(crate) fn wait(&mut self, timeout: Duration) -> Option<Ended<Job>> {
+        if let Some(ended) = self.unstarted.pop_front() {
+            return Some(ended);
+        }
+        for worker in self.running.values_mut() {
+            if worker.deadline <= now() {
+                let _ = worker.process.kill();
+            }
+        }
+        let (number, last_line) = self.outputs.recv_timeout(timeout).ok()?;
+        let mut worker = self.running.remove(&number)?;
+        let status = match worker.process.wait() {
+            _ if worker.deadline <= now() => "it was killed after its timeout".to_owned(),
+            Ok(status) => status.to_string(),
+            Err(error) => error.to_string(),
+        };
+        let job = worker.job;
+        Some(Ended {
+            job,
+            last_line,
+            status,
         })
     }
 
-    /// Ends the process, whatever it does, and answers its exit status.
-    pub(crate) fn end(&self) -> Option<String> {
-        let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut process = process.take()?;
-        // A process that has ended already keeps its exit status.
-        let _ = process.kill();
-        process.wait().ok().map(|status| status.to_string())
+    /// Kills the processes of the jobs that are no longer wanted, and forgets these jobs.
+    pub(crate) fn cancel(&mut self, is_unwanted: impl Fn(&Job) -> bool) {
+        let unwanted = self
+            .running
+            .extract_if(.., |_, worker| is_unwanted(&worker.job));
+        for (_, mut worker) in unwanted {
+            // A process that has ended already cannot be killed.
+            let _ = worker.process.kill();
+            let _ = worker.process.wait();
+        }
     }
 }

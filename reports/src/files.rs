@@ -1,34 +1,34 @@
 //! Reports on disk.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a command of its own, on a real disk"
-)]
+#![expect(clippy::disallowed_methods, reason = "reports are on a real disk")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_reports::document::{DocumentError, LONGEST, Subject};
-use quorate_reports::page::pack;
-use quorate_reports::{RunDocument, SoakDocument};
+use crate::document::{DocumentError, LONGEST, Subject};
+use crate::page::pack;
+use crate::{RunDocument, SoakDocument};
 
 /// A document of either kind.
-pub(crate) enum Document {
+pub enum Document {
     /// A run.
     Run(Box<RunDocument>),
     /// A soak.
-    Soak(SoakDocument),
+    Soak(Box<SoakDocument>),
 }
 
 /// A problem with a file, in words.
-pub(crate) type Problem = String;
+pub type Problem = String;
 
 fn at(path: &Path, problem: impl std::fmt::Display) -> Problem {
     format!("{}: {problem}", path.display())
 }
 
 /// Reads a document, or the one that a page holds.
-pub(crate) fn read(path: &Path) -> Result<Document, Problem> {
+///
+/// # Errors
+/// The file cannot be read, or holds no document.
+pub fn read(path: &Path) -> Result<Document, Problem> {
     let size = fs::metadata(path).map_err(|error| at(path, error))?.len();
     if size > LONGEST as u64 {
         let long = DocumentError::Long(usize::try_from(size).unwrap_or(usize::MAX));
@@ -38,7 +38,10 @@ pub(crate) fn read(path: &Path) -> Result<Document, Problem> {
 }
 
 /// The text of a file.
-pub(crate) fn text(path: &Path) -> Result<String, Problem> {
+///
+/// # Errors
+/// The file cannot be read.
+pub fn text(path: &Path) -> Result<String, Problem> {
     fs::read_to_string(path).map_err(|error| at(path, error))
 }
 
@@ -46,7 +49,7 @@ fn parse(text: &str) -> Result<Document, DocumentError> {
     let held = pack::unpack(text);
     let text = held.as_deref().unwrap_or(text);
     match SoakDocument::read(text) {
-        Ok(soak) => Ok(Document::Soak(soak)),
+        Ok(soak) => Ok(Document::Soak(Box::new(soak))),
         // The text is no soak, so the error as a run is the useful one.
         Err(DocumentError::Version(said, ..)) if !is_soak(&said) => {
             Ok(Document::Run(Box::new(RunDocument::read(text)?)))
@@ -62,17 +65,31 @@ fn is_soak(version: &str) -> bool {
 }
 
 /// Writes a file and then renames it, so that a reader finds the old file or the new one.
-pub(crate) fn write(path: &Path, text: &str) -> Result<(), Problem> {
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write(path: &Path, text: &str) -> Result<(), Problem> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
+    name.push(format!(".{}.new", std::process::id()));
     let new = path.with_file_name(name);
     fs::write(&new, text)
         .and_then(|()| fs::rename(&new, path))
         .map_err(|error| at(path, error))
 }
 
+/// Creates a folder and its parents, unless they exist.
+///
+/// # Errors
+/// The folder cannot be created.
+pub fn create(folder: &Path) -> Result<(), Problem> {
+    fs::create_dir_all(folder).map_err(|error| at(folder, error))
+}
+
 /// The files of a folder that end so, by name. Links are not followed.
-pub(crate) fn list(folder: &Path, ends: &[&str]) -> Result<Vec<PathBuf>, Problem> {
+///
+/// # Errors
+/// The folder cannot be read.
+pub fn list(folder: &Path, ends: &[&str]) -> Result<Vec<PathBuf>, Problem> {
     let entries = fs::read_dir(folder).map_err(|error| at(folder, error))?;
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
     let mut found: Vec<PathBuf> = paths
@@ -86,11 +103,14 @@ pub(crate) fn list(folder: &Path, ends: &[&str]) -> Result<Vec<PathBuf>, Problem
 }
 
 /// All soaks of a folder, by their beginning. Files that hold something else are left out.
-pub(crate) fn soaks(folder: &Path) -> Result<Vec<SoakDocument>, Problem> {
+///
+/// # Errors
+/// The folder cannot be read.
+pub fn soaks(folder: &Path) -> Result<Vec<SoakDocument>, Problem> {
     let documents = list(folder, &["json"])?.into_iter().map(|path| read(&path));
     let mut soaks: Vec<SoakDocument> = documents
         .filter_map(|document| match document {
-            Ok(Document::Soak(soak)) => Some(soak),
+            Ok(Document::Soak(soak)) => Some(*soak),
             _ => None,
         })
         .collect();

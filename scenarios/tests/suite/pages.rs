@@ -1,0 +1,350 @@
+//! The page of a run for each kind of failure. It says what was broken, where and when, marks that
+//! moment in the log, and shows what the nodes logged around it.
+
+#![expect(
+    clippy::expect_used,
+    reason = "a page that cannot be made is a failed test"
+)]
+
+use std::time::Duration;
+
+use quorate::state::LAYOUT;
+use quorate::storage::sqlite::{Databases, OpenMode, Synchronous};
+use quorate_jepsen_style::check::watch::{Begin, Change, ChangeKind, Response, Sent, Watch};
+use quorate_jepsen_style::check::{Checker, Report, replay};
+use quorate_jepsen_style::history::read::read;
+use quorate_reports::{RunDocument, Verdict, page};
+use quorate_scenarios::breach::{breaches, standing};
+use quorate_scenarios::judge::{Evidence, judge};
+use quorate_scenarios::watching::{Arrival, Followed, Watched};
+use quorate_scenarios::{EngineName, Run, catalog, document, run};
+use quorate_sim::prelude::*;
+use quorate_sim::progress::Stall;
+
+/// The text of the page that a person sees, without its data and its script.
+fn html(document: &RunDocument) -> String {
+    let html = page::run(document).expect("a page");
+    let (_, body) = html.split_once("<body").expect("a body");
+    body.split("<script")
+        .next()
+        .expect("a first part")
+        .to_owned()
+}
+
+fn section<'a>(html: &'a str, id: &str) -> &'a str {
+    let (_, rest) = html
+        .split_once(&format!("<section id=\"{id}\">"))
+        .expect(id);
+    rest.split("</section>").next().expect("a first part")
+}
+
+/// Checks that the page names the failure, and that its log has lines of nodes and the mark of the
+/// failure. Returns the section with the evidence.
+fn assert_explained(document: &RunDocument, check: &str, what: &str) -> String {
+    let html = html(document);
+    let (head, _) = html.split_once("</h1>").expect("a headline");
+    assert!(head.contains(what), "{what:?} is not in {head}");
+    let at = document.failed_at().expect("the failure has a moment");
+    let at = format!("{:.3}", at as f64 / 1e6);
+    let evidence = section(&html, "evidence");
+    for part in [
+        &format!("“{check}”"),
+        &format!(" {at} s"),
+        "Who led",
+        "Faults at that time",
+    ] {
+        assert!(evidence.contains(part), "{part:?} is not in {evidence}");
+    }
+    let log = section(&html, "log");
+    let mark = format!("<tr class=\"client wrong\"><th>{at}</th>");
+    assert!(log.contains(&mark), "{mark} is not in {log}");
+    assert!(
+        log.contains("<tr class=\"\">"),
+        "no node has a line in {log}"
+    );
+    evidence.to_owned()
+}
+
+fn real(name: &str, seed: u64) -> RunDocument {
+    let scenario = catalog::find(name).expect("it is in the catalog");
+    document(
+        &run(scenario, Seed::new(seed), EngineName::Madsim, Keep::All),
+        scenario,
+    )
+}
+
+/// The document of a sound run, judged as the scenario `name` after `change` has falsified its
+/// evidence. The history begins at 1 s, and the heal is at 9 s.
+fn falsified(name: &str, history: &[String], change: impl FnOnce(&mut Evidence)) -> RunDocument {
+    let smoke = catalog::find("smoke").expect("it is in the catalog");
+    let sound = run(smoke, Seed::new(1), EngineName::Madsim, Keep::All);
+    let history = read(history.join("\n").as_bytes(), None).expect("a history");
+    let mut evidence = Evidence {
+        ended: Duration::from_secs(10),
+        calm_since: Duration::from_secs(8),
+        fired: sound.report.faults.clone(),
+        ..Evidence::of(Ok(history), None)
+    }
+    .on_world_clock(Duration::from_secs(1));
+    change(&mut evidence);
+    let scenario = catalog::find(name).expect("it is in the catalog");
+    let mut run = Run {
+        judged: judge(scenario, Seed::new(1), &evidence),
+        history: evidence.history.expect("it was read"),
+        ..sound
+    };
+    run.report.verdict = run.judged.verdict;
+    assert_eq!(run.report.verdict, Verdict::Fail, "{}", run.judged);
+    document(&run, smoke)
+}
+
+/// An operation that n2 answers half a second after `second`. `asked` holds its fields as JSON.
+fn operation(second: u64, asked: &str, input: &str, output: &str) -> String {
+    let event = |kind: &str, millis: u64, value: &str| {
+        let time = millis * 1_000_000;
+        format!(
+            r#"{{"process":0,"type":"{kind}",{asked},"time":{time},"value":{value},"node":"n2"}}"#
+        )
+    };
+    let millis = second * 1000;
+    [
+        event("invoke", millis, input),
+        event("ok", millis + 500, output),
+    ]
+    .join("\n")
+}
+
+fn put(second: u64, revision: u64) -> String {
+    let response = format!(r#"{{"revision":{revision}}}"#);
+    operation(
+        second,
+        r#""f":"put","key":"a""#,
+        &revision.to_string(),
+        &response,
+    )
+}
+
+#[test]
+fn page_of_a_cluster_that_does_not_converge() {
+    let page = falsified("smoke", &[put(1, 2)], |evidence| {
+        evidence.stuck = Some("after the heal: n3 knows no leader".to_owned());
+        evidence.ended = Duration::from_secs(20);
+        "n3 is in term 7".clone_into(&mut evidence.standing);
+    });
+    let evidence = assert_explained(&page, "liveness", "did not converge after the heal");
+    for part in ["on n3 from 9.000 s to 20.000 s", "n3 is in term 7"] {
+        assert!(evidence.contains(part), "{part:?} is not in {evidence}");
+    }
+}
+
+#[test]
+fn page_of_a_broken_invariant() {
+    let mut pages = (1..40).map(|seed| real("lying-disks", seed));
+    let page = pages.find(|page| {
+        page.finding
+            .as_ref()
+            .is_some_and(|first| first.check == "invariants")
+    });
+    let page = page.expect("a lying disk breaks a promise");
+    let evidence = assert_explained(&page, "invariants", "promise");
+    assert!(evidence.contains("”, on n"), "{evidence}");
+}
+
+#[test]
+fn page_of_a_run_that_shows_nothing() {
+    let page = real("nothing-fires", 1);
+    let evidence = assert_explained(&page, "coverage", "has struck");
+    assert!(
+        evidence.contains("the faults that count: never"),
+        "{evidence}"
+    );
+}
+
+#[test]
+fn page_of_a_panic() {
+    let (found, at) =
+        in_cluster::<Madsim, _>(Seed::new(1), Options::none(3), Keep::Last(1), |cluster| {
+            let at = cluster.world().now();
+            let _ = cluster
+                .world()
+                .spawn::<()>(HostId::new(2), async { panic!("planted") });
+            cluster.advance(Duration::from_secs(3));
+            (breaches(cluster), at)
+        });
+    let late = found[0].origin.at.expect("a panic has a moment") - at;
+    assert!(late < Duration::from_secs(1), "{late:?}");
+    let page = falsified("smoke", &[put(1, 2)], |evidence| evidence.breaches = found);
+    let evidence = assert_explained(&page, "invariants", "n2 panicked: planted");
+    assert!(evidence.contains("on n2 at "), "{evidence}");
+}
+
+/// Changes the state of n2 behind its back.
+fn tamper(cluster: &mut Cluster<'_, Madsim>, sql: &str) {
+    let disk = cluster.world().machine(HostId::new(2)).disk();
+    let files = disk.files();
+    let folder = files.iter().find_map(|file| file.strip_suffix("/state.db"));
+    let databases = Databases::new(folder.expect("n2 has a state"), Some(disk.vfs().to_owned()));
+    let writer = databases.writer(&LAYOUT, Synchronous::Full, OpenMode::MustExist);
+    writer
+        .expect("it exists")
+        .execute_batch(sql)
+        .expect("it is written");
+}
+
+#[test]
+fn page_of_states_that_differ() {
+    let found: Vec<Report> =
+        in_cluster::<Madsim, _>(Seed::new(1), Options::none(3), Keep::Last(1), |cluster| {
+            let leader = cluster.leader().expect("the cluster has formed");
+            cluster.put(leader, "key", "value").expect("acknowledged");
+            cluster
+                .converge(Duration::from_secs(30))
+                .expect("nothing is broken");
+            assert!(!standing(cluster).contains("table "));
+            cluster.advance(Duration::from_secs(2));
+            tamper(
+                cluster,
+                "UPDATE keys SET lease = 77 WHERE key = CAST('key' AS BLOB)",
+            );
+            tamper(cluster, "INSERT INTO leases (id, ttl) VALUES (77, 500)");
+            assert!(standing(cluster).contains("table leases, id 77: only n2 has ttl=500"));
+            for _ in 0..64 {
+                cluster.put(leader, "other", "value").expect("acknowledged");
+            }
+            cluster.advance(Duration::from_secs(1));
+            breaches(cluster)
+        });
+    let page = falsified("smoke", &[put(1, 2)], |evidence| evidence.breaches = found);
+    let evidence = assert_explained(&page, "invariants", "differ: table keys, key &#34;key&#34;");
+    assert!(
+        evidence.contains("only n2 has revision=2 created=2 version=1 lease=77"),
+        "{evidence}"
+    );
+}
+
+fn stall(evidence: &mut Evidence) {
+    evidence.stall = Some(Stall {
+        node: Some(HostId::new(1)),
+        quorum: [1, 2].map(HostId::new).into(),
+        from: Duration::from_millis(1500),
+        until: Duration::from_millis(8500),
+    });
+}
+
+#[test]
+fn page_of_a_node_that_does_not_serve() {
+    let page = falsified("slow", &[put(0, 2), put(7, 3)], stall);
+    let evidence = assert_explained(&page, "liveness", "n1 served no request");
+    assert!(
+        evidence.contains("on n1 from 1.500 s to 8.500 s"),
+        "{evidence}"
+    );
+}
+
+#[test]
+fn page_of_a_stale_read() {
+    let old = r#"{"revision":2,"kvs":[{"key":"a","value":"2","mod":2}]}"#;
+    let stale = operation(2, r#""f":"get","key":"a""#, "null", old);
+    let page = falsified("smoke", &[put(0, 2), put(1, 3), stale], |_| ());
+    let evidence = assert_explained(&page, "history", "Client 0 read a = 2, although");
+    assert!(evidence.contains("on n2 at 3.500 s"), "{evidence}");
+}
+
+#[test]
+fn page_of_a_lease_that_ends_early() {
+    let grant = operation(0, r#""f":"grant","key":7"#, "5", "5");
+    let gone = operation(2, r#""f":"alive","key":7"#, "null", "false");
+    let page = falsified("leases", &[grant, gone], |_| ());
+    let what = "lease 7 was gone at 3.500 s, before its end at 5.900 s";
+    let evidence = assert_explained(&page, "history", what);
+    assert!(evidence.contains("on n2 at 3.500 s"), "{evidence}");
+}
+
+#[test]
+fn page_of_a_lock_whose_token_goes_back() {
+    let acquire = |second, token| operation(second, r#""f":"acquire""#, "null", token);
+    let page = falsified("locks", &[acquire(0, "9"), acquire(2, "4")], |_| ());
+    let evidence = assert_explained(&page, "history", "Tokens do not grow: token 4");
+    assert!(evidence.contains("on n2 at 3.500 s"), "{evidence}");
+}
+
+#[test]
+fn page_of_a_watcher_that_misses_a_change() {
+    let change = |revision: i64| Change {
+        revision,
+        key: "a".into(),
+        kind: ChangeKind::Put,
+        value: revision.into(),
+    };
+    let sent = |revision| {
+        Response::Changes(vec![Sent {
+            change: change(revision),
+            previous: None,
+        }])
+    };
+    let mut followed = Followed::default();
+    followed.streams.push(Watch {
+        name: "the watcher".to_owned(),
+        keys: ("a".into(), "b".into()),
+        without: None,
+        start: 1,
+        begin: Begin::Fresh,
+        responses: [2, 4, 5].map(sent).into(),
+    });
+    followed.arrivals.extend([2, 4, 5].map(|second| Arrival {
+        stream: Some(0),
+        node: HostId::new(3),
+        at: Duration::from_secs(second),
+    }));
+    let watched = Watched {
+        truth: Some((2..6).map(change).collect()),
+        followed: vec![followed],
+        silent: Vec::new(),
+    };
+    let page = falsified("smoke", &[put(1, 2)], |evidence| {
+        evidence.watched = Some(watched);
+    });
+    let evidence = assert_explained(&page, "watches", "Broken guarantees: reliable");
+    assert!(
+        evidence.contains("on n3 at 5.000 s") && evidence.contains("the watcher: "),
+        "{evidence}"
+    );
+}
+
+#[test]
+fn page_of_a_wrong_response_of_the_whole_api() {
+    let scenario = catalog::find("swarm").expect("it is in the catalog");
+    let mut run = run(scenario, Seed::new(11), EngineName::Madsim, Keep::All);
+    let mut recording = replay::Recording::of(&run.history).expect("the clients of the whole API");
+    assert!(Duration::from_nanos(recording.calls[0].began) >= run.asked_since);
+    let mut calls = recording.calls.iter_mut().rev();
+    let call = calls.find(|call| call.kind() == "get" && call.result.is_ok());
+    let call = call.expect("the run ends with reads");
+    if let Ok((_, replay::Response::Get(found))) = &mut call.result {
+        found.count += 1;
+    }
+    let (node, second) = (call.node.clone(), (call.ended / 1000) as f64 / 1e6);
+    run.history = recording.history();
+    let judged = replay::EtcdApi.check(&run.history);
+    run.judged = Report::over([("history".to_owned(), judged)].into());
+    run.report.verdict = run.judged.verdict;
+    let evidence = assert_explained(
+        &document(&run, scenario),
+        "history",
+        &format!("Get at {node}"),
+    );
+    for part in [&format!("on {node} at {second:.3} s"), "the wrong answer"] {
+        assert!(evidence.contains(part), "{part:?} is not in {evidence}");
+    }
+}
+
+#[test]
+fn of_several_failures_the_first_one_heads_the_page() {
+    let page = falsified("slow", &[put(0, 2), put(7, 3)], |evidence| {
+        stall(evidence);
+        let early = Report::fail("two leaders").at(Duration::from_secs(4));
+        evidence.breaches.push(early.on("n3"));
+    });
+    assert_explained(&page, "invariants", "Two leaders");
+    assert!(section(&html(&page), "checks").contains("(on n1 from 1.500 s to 8.500 s)"));
+}
