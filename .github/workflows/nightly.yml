@@ -1,0 +1,88 @@
+# The nightly soak: one build, four shards with fresh seeds, and one page as the artifact `night`.
+name: Nightly soak
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+    inputs:
+      duration:
+        description: How long each shard starts runs. A hosted runner ends a job after six hours.
+        default: 5h
+
+permissions:
+  contents: read
+
+jobs:
+  # All shards run the same file, because `reports merge` refuses soaks of different builds.
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo build --release --locked -p quorate-scenarios -p quorate-reports
+      # A seed repeats only on the build that found it, so the programs are kept with the page.
+      - uses: actions/upload-artifact@v4
+        with:
+          name: programs
+          path: |
+            target/release/chaos
+            target/release/reports
+          if-no-files-found: error
+
+  soak:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 355
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [0, 1, 2, 3]
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: programs
+      # With `exec` the signal of a cancelled job reaches `chaos`, which then saves its page.
+      - name: Soak
+        env:
+          DURATION: ${{ inputs.duration || '5h' }}
+          SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
+        run: |
+          chmod +x chaos
+          exec ./chaos soak --for "$DURATION" --shard "$SHARD" --tested "$GITHUB_SHA" \
+            --report shard --junit shard/junit.xml
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: shard-${{ matrix.shard }}
+          path: shard
+          overwrite: true
+
+  page:
+    needs: [build, soak]
+    if: always() && needs.build.result == 'success'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: programs
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: shard-*
+          path: shards
+      - name: Merge
+        shell: bash
+        run: |
+          chmod +x reports
+          find shards -name 'soak-*.json' -exec ./reports merge --out night {} + |
+            tee -a "$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: night
+          path: night
+          if-no-files-found: error
+          overwrite: true
