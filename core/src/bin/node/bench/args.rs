@@ -1,6 +1,8 @@
 //! The arguments of `quorate bench`, as typed.
 
-use clap::{Args, Subcommand, ValueEnum};
+use super::settings::Settings;
+use crate::exit::{Context, Exit, Failure};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// The long help of `quorate bench`.
@@ -28,125 +30,170 @@ pub(super) enum Target {
     Compare(Compare),
 }
 
-/// One load. Every variant carries the common settings.
+/// One load.
 #[derive(Debug, Subcommand)]
 pub(super) enum Load {
     /// Put keys.
-    Put {
-        #[command(flatten)]
-        common: Common,
-        /// The keys to write.
-        #[arg(long, value_enum, default_value_t = Keys::Sequential)]
-        keys: Keys,
-    },
+    Put(Put),
     /// Get random keys that an earlier put load wrote, or that --preload writes first.
-    Get {
-        #[command(flatten)]
-        common: Common,
-        /// Serializable reads: the contacted node answers with what it has.
-        #[arg(long)]
-        serializable: bool,
-        /// Put this many keys first, outside the measurement.
-        #[arg(long, default_value_t = 0)]
-        preload: u64,
-    },
+    Get(Get),
     /// Read ranges from the start of the prefix.
-    Range {
-        #[command(flatten)]
-        common: Common,
-        /// Serializable reads: the contacted node answers with what it has.
-        #[arg(long)]
-        serializable: bool,
-        /// Keys a range returns; 0 for all keys of the prefix.
-        #[arg(long, default_value_t = 100)]
-        limit: u32,
-        /// Ask for the range in pieces, as Kubernetes does for a whole list.
-        #[arg(long)]
-        stream: bool,
-        /// Put this many keys first, outside the measurement.
-        #[arg(long, default_value_t = 0)]
-        preload: u64,
-    },
+    Range(Range),
     /// Transactions in the two forms that Kubernetes uses: create and guarded update.
-    Txn {
-        #[command(flatten)]
-        common: Common,
-        /// The condition of the transaction.
-        #[arg(long, value_enum, default_value_t = TxnKind::Create)]
-        kind: TxnKind,
-        /// For updates: all clients share the keys, so some compares fail.
-        #[arg(long)]
-        contend: bool,
-    },
+    Txn(Txn),
     /// A mixed load as from a Kubernetes API server: gets, lists, creates, updates, deletes,
     /// watches.
-    Mixed {
-        #[command(flatten)]
-        common: Common,
-        /// Objects put before the measurement.
-        #[arg(long, default_value_t = 5_000)]
-        objects: u64,
-        /// The number of open watches, each on a stream of its own.
-        #[arg(long, default_value_t = 20)]
-        watches: usize,
-        /// Objects that a list returns.
-        #[arg(long, default_value_t = 100)]
-        limit: u32,
-    },
+    Mixed(Mixed),
     /// Watch fan-out: the time from the start of a put to its event at each watcher.
-    Watch {
-        #[command(flatten)]
-        common: Common,
-        /// The number of watchers. Every watcher sees every put.
-        #[arg(long, default_value_t = 100)]
-        watchers: usize,
-        /// Streams that the watchers share; 0 gives each watcher its own.
-        #[arg(long, default_value_t = 0)]
-        streams: usize,
-        /// Puts a second; 0 sends the next put when every watcher has seen the last one.
-        #[arg(long, default_value_t = 100)]
-        rate: u32,
-    },
+    Watch(Watch),
     /// Lease keep-alives: one lease and one stream per client.
-    Lease {
-        #[command(flatten)]
-        common: Common,
-        /// Seconds that each lease lives.
-        #[arg(long, default_value_t = 60)]
-        ttl: u32,
-    },
+    Lease(Lease),
     /// Write at every endpoint while one process is killed, and measure the outage.
-    Failover {
-        #[command(flatten)]
-        common: Common,
-        /// The process to kill, usually the leader's.
-        #[arg(long)]
-        kill_pid: u32,
-        /// The signal to send.
-        #[arg(long, value_enum, default_value_t = Signal::Kill)]
-        signal: Signal,
-        /// Milliseconds of writing before the signal.
-        #[arg(long, default_value_t = 500)]
-        kill_after_ms: u64,
-        /// Milliseconds between the writes at each endpoint.
-        #[arg(long, default_value_t = 10)]
-        probe_ms: u64,
-    },
+    Failover(Failover),
+}
+
+/// The command line of a load. A later flag overrides an earlier one.
+#[derive(Parser)]
+#[command(no_binary_name = true, args_override_self = true)]
+struct Line {
+    #[command(subcommand)]
+    load: Load,
 }
 
 impl Load {
-    pub(super) fn common(&self) -> &Common {
+    /// Parses and checks a `line` such as `put --clients 64`, which overrides the flags in `base`.
+    pub(super) fn parse(line: &str, base: &str) -> Result<Self, Failure> {
+        let (name, flags) = line.split_once(' ').unwrap_or((line, ""));
+        let words = [name, base, flags]
+            .into_iter()
+            .flat_map(str::split_whitespace);
+        let Line { load } = Line::try_parse_from(words).context(Exit::Usage, line)?;
+        load.settings().check()?;
+        Ok(load)
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
         match self {
-            Load::Put { common, .. }
-            | Load::Get { common, .. }
-            | Load::Range { common, .. }
-            | Load::Txn { common, .. }
-            | Load::Mixed { common, .. }
-            | Load::Watch { common, .. }
-            | Load::Lease { common, .. }
-            | Load::Failover { common, .. } => common,
+            Load::Put(Put { settings, .. })
+            | Load::Get(Get { settings, .. })
+            | Load::Txn(Txn { settings, .. })
+            | Load::Mixed(Mixed { settings, .. })
+            | Load::Watch(Watch { settings, .. })
+            | Load::Lease(Lease { settings, .. })
+            | Load::Failover(Failover { settings, .. }) => settings,
+            Load::Range(range) => &range.read.settings,
         }
     }
+}
+
+/// The arguments of `quorate bench put`.
+#[derive(Debug, Args)]
+pub(super) struct Put {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// The keys to write.
+    #[arg(long, value_enum, default_value_t = Keys::Sequential)]
+    pub(super) keys: Keys,
+}
+
+/// The arguments of `quorate bench get`.
+#[derive(Debug, Args)]
+pub(super) struct Get {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// Serializable reads: the contacted node responds with what it has.
+    #[arg(long)]
+    pub(super) serializable: bool,
+    /// Put this many keys first, outside the measurement.
+    #[arg(long, default_value_t = 0)]
+    pub(super) preload: u64,
+}
+
+/// The arguments of `quorate bench range`.
+#[derive(Debug, Args)]
+pub(super) struct Range {
+    #[command(flatten)]
+    pub(super) read: Get,
+    /// Keys a range returns; 0 for all keys of the prefix.
+    #[arg(long, default_value_t = 100)]
+    pub(super) limit: u32,
+    /// Ask for the range in pieces, as Kubernetes does for a whole list.
+    #[arg(long)]
+    pub(super) stream: bool,
+}
+
+/// The arguments of `quorate bench txn`.
+#[derive(Debug, Args)]
+pub(super) struct Txn {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// The condition of the transaction.
+    #[arg(long, value_enum, default_value_t = TxnKind::Create)]
+    pub(super) kind: TxnKind,
+    /// For updates: all clients share the keys, so some compares fail.
+    #[arg(long)]
+    pub(super) contend: bool,
+}
+
+/// The arguments of `quorate bench mixed`.
+#[derive(Debug, Args)]
+pub(super) struct Mixed {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// Objects put before the measurement.
+    #[arg(long, default_value_t = 5_000)]
+    pub(super) objects: u64,
+    /// The number of open watches, each on a stream of its own.
+    #[arg(long, default_value_t = 20)]
+    pub(super) watches: usize,
+    /// Objects that a list returns.
+    #[arg(long, default_value_t = 100)]
+    pub(super) limit: u32,
+}
+
+/// The arguments of `quorate bench watch`.
+#[derive(Debug, Args)]
+pub(super) struct Watch {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// The number of watchers. Every watcher sees every put.
+    #[arg(long, default_value_t = 100)]
+    pub(super) watchers: usize,
+    /// Streams that the watchers share; 0 gives each watcher its own.
+    #[arg(long, default_value_t = 0)]
+    pub(super) streams: usize,
+    /// Puts a second; 0 sends the next put when every watcher has seen the last one.
+    #[arg(long, default_value_t = 100)]
+    pub(super) rate: u32,
+}
+
+/// The arguments of `quorate bench lease`.
+#[derive(Debug, Args)]
+pub(super) struct Lease {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// Seconds that each lease lives.
+    #[arg(long, default_value_t = 60)]
+    pub(super) ttl: u32,
+}
+
+/// The arguments of `quorate bench failover`.
+#[derive(Debug, Args)]
+pub(super) struct Failover {
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// The process to kill, usually the leader's.
+    #[arg(long)]
+    pub(super) kill_pid: u32,
+    /// The signal to send.
+    #[arg(long, value_enum, default_value_t = Signal::Kill)]
+    pub(super) signal: Signal,
+    /// Milliseconds of writing before the signal.
+    #[arg(long, default_value_t = 500)]
+    pub(super) kill_after_ms: u64,
+    /// Milliseconds between the writes at each endpoint.
+    #[arg(long, default_value_t = 10)]
+    pub(super) probe_ms: u64,
 }
 
 /// Which keys a put load writes.
@@ -176,57 +223,6 @@ pub(super) enum Signal {
     Term,
 }
 
-/// The settings that all loads share.
-#[derive(Clone, Debug, Args)]
-pub(super) struct Common {
-    /// Endpoints, separated by commas. The connections are HTTP/2 without TLS.
-    #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
-    pub(super) endpoints: Vec<String>,
-    /// Allow endpoints that are not loopback addresses.
-    #[arg(long)]
-    pub(super) anywhere: bool,
-    /// Use only the leader's endpoint.
-    #[arg(long)]
-    pub(super) leader: bool,
-    /// Concurrent clients.
-    #[arg(long, default_value_t = 16)]
-    pub(super) clients: usize,
-    /// Connections, spread over the endpoints; 0 means --clients, at most 16.
-    #[arg(long, default_value_t = 0)]
-    pub(super) connections: usize,
-    /// Stop after this many operations.
-    #[arg(long, default_value_t = 100_000)]
-    pub(super) total: u64,
-    /// Stop after this many seconds.
-    #[arg(long, default_value_t = 60)]
-    pub(super) seconds: u64,
-    /// Bytes of a value.
-    #[arg(long, default_value_t = 256)]
-    pub(super) value_size: usize,
-    /// Bytes of a key. Shorter keys are padded, longer ones stay as they are.
-    #[arg(long, default_value_t = 0)]
-    pub(super) key_size: usize,
-    /// The prefix of every key.
-    #[arg(long, default_value = "/load/")]
-    pub(super) prefix: String,
-    /// The number of different random keys.
-    #[arg(long, default_value_t = 100_000)]
-    pub(super) key_space: u64,
-    /// The seed of every random choice.
-    #[arg(long, default_value_t = 1)]
-    pub(super) seed: u64,
-    /// Threads of the load itself.
-    #[arg(long, default_value_t = 2)]
-    pub(super) threads: usize,
-    /// Time limit of one request, in milliseconds.
-    #[arg(long, default_value_t = 10_000)]
-    pub(super) timeout_ms: u64,
-    /// Process ids of servers on this machine. Their CPU time, memory and written bytes are
-    /// reported.
-    #[arg(long, value_delimiter = ',')]
-    pub(super) server_pids: Vec<u32>,
-}
-
 /// The arguments of `quorate bench compare`.
 #[derive(Debug, Args)]
 pub(super) struct Compare {
@@ -243,7 +239,7 @@ pub(super) struct Compare {
     pub(super) directory: PathBuf,
     /// Rounds. Each round measures both systems once, and the table shows the median.
     #[arg(long, default_value_t = 3)]
-    pub(super) rounds: usize,
+    pub(super) rounds: u64,
     /// Measure only the figures whose names contain this text. May be given several times.
     #[arg(long, value_name = "TEXT")]
     pub(super) only: Vec<String>,
@@ -259,5 +255,5 @@ pub(super) struct Compare {
     pub(super) idle_seconds: u64,
     /// Times that the leader is killed, and times that it is stopped.
     #[arg(long, default_value_t = 5)]
-    pub(super) kills: usize,
+    pub(super) kills: u64,
 }

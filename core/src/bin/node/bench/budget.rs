@@ -1,6 +1,5 @@
 //! Ends a run after a number of operations or at a deadline, whichever comes first.
 
-use super::settings::Settings;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -19,10 +18,6 @@ impl Budget {
             total,
             deadline,
         }
-    }
-
-    pub(super) fn of(settings: &Settings) -> Self {
-        Self::new(settings.total, settings.duration)
     }
 
     /// Returns the number of the next operation, or `None` when the run is over.

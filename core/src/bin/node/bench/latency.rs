@@ -1,23 +1,19 @@
-//! Latencies, counted in a histogram with exponential buckets.
-//!
-//! A bucket holds all nanosecond values that agree in the leading bit and the seven bits below it.
-//! So a percentile is off by less than 1 %, and the histogram has a fixed size.
+//! Latencies, counted in an HDR histogram.
 
+use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Bits below the leading one that a bucket keeps.
-const PRECISION: u32 = 7;
-const PER_POWER: usize = 1 << PRECISION;
-/// 2^37 ns is 137 seconds, longer than any request may take. Longer latencies count as that.
-const POWERS: usize = 37 - PRECISION as usize;
-const BUCKETS: usize = (POWERS + 1) * PER_POWER;
+/// With two significant digits a percentile is off by less than 1 %.
+const DIGITS: u8 = 2;
+/// 137 seconds. Percentiles count longer latencies as this one.
+const LONGEST_NS: u64 = 1 << 37;
 
-/// The latencies of one kind of operation.
+/// The latencies of one kind of operation, in nanoseconds.
 #[derive(Clone)]
 pub(super) struct Latency {
-    buckets: Vec<u64>,
-    count: u64,
+    histogram: Histogram<u64>,
+    /// The exact maximum. The histogram rounds its own maximum up.
     max: u64,
 }
 
@@ -34,37 +30,31 @@ pub(super) struct Percentiles {
 
 impl Latency {
     pub(super) fn new() -> Self {
-        Self {
-            buckets: vec![0; BUCKETS],
-            count: 0,
-            max: 0,
-        }
+        let histogram = Histogram::new_with_max(LONGEST_NS, DIGITS).expect("the bounds are valid");
+        Self { histogram, max: 0 }
     }
 
     pub(super) fn record(&mut self, duration: Duration) {
         let nanoseconds = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[bucket(nanoseconds)] += 1;
-        self.count += 1;
+        self.histogram.saturating_record(nanoseconds);
         self.max = self.max.max(nanoseconds);
     }
 
     pub(super) fn merge(&mut self, other: &Latency) {
-        for (mine, theirs) in self.buckets.iter_mut().zip(&other.buckets) {
-            *mine += theirs;
-        }
-        self.count += other.count;
+        let added = self.histogram.add(&other.histogram);
+        added.expect("all histograms have the same bounds");
         self.max = self.max.max(other.max);
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.count
+        self.histogram.len()
     }
 
     pub(super) fn percentiles(&self) -> Percentiles {
         let microseconds = |nanoseconds: u64| (nanoseconds as f64 / 100.0).round() / 10.0;
-        let at = |share: f64| microseconds(self.quantile(share));
+        let at = |share| microseconds(self.histogram.value_at_quantile(share).min(self.max));
         Percentiles {
-            ops: self.count,
+            ops: self.count(),
             p50_us: at(0.5),
             p90_us: at(0.9),
             p99_us: at(0.99),
@@ -72,37 +62,6 @@ impl Latency {
             max_us: microseconds(self.max),
         }
     }
-
-    /// The upper bound of the bucket at the quantile `share`.
-    fn quantile(&self, share: f64) -> u64 {
-        let rank = ((self.count as f64 * share).ceil() as u64).max(1);
-        let mut seen = 0;
-        for (index, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= rank {
-                return highest(index).min(self.max);
-            }
-        }
-        0
-    }
-}
-
-fn bucket(value: u64) -> usize {
-    let power = value.max(1).ilog2();
-    if power <= PRECISION {
-        // The buckets below the first two powers of two hold one value each.
-        return value as usize;
-    }
-    let shift = power - PRECISION;
-    let index = (shift as usize) * PER_POWER + (value >> shift) as usize;
-    index.min(BUCKETS - 1)
-}
-
-/// The highest value that falls into a bucket.
-fn highest(index: usize) -> u64 {
-    let shift = (index / PER_POWER).saturating_sub(1);
-    let kept = (index - shift * PER_POWER) as u64;
-    ((kept + 1) << shift) - 1
 }
 
 #[cfg(test)]
@@ -131,15 +90,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bucket_holds_its_value_within_one_part_in_a_hundred(value in 0u64..1 << 37) {
-            let top = highest(bucket(value));
+        fn a_percentile_is_within_one_part_in_a_hundred(value in 0u64..1 << 37) {
+            let mut latency = Latency::new();
+            latency.record(Duration::from_nanos(value));
+            latency.record(Duration::MAX);
+            let top = latency.histogram.value_at_quantile(0.5);
             prop_assert!(top >= value, "{} < {}", top, value);
             prop_assert!(top - value <= value / 100, "{} for {}", top, value);
-        }
-
-        #[test]
-        fn buckets_are_in_order(value in 0u64..1 << 36) {
-            prop_assert!(bucket(value) <= bucket(value + 1));
         }
 
         #[test]

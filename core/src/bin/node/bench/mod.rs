@@ -5,13 +5,13 @@
 //! because a load can bring down the cluster that it is pointed at. A load prints its
 //! [`report::Report`] as one line of JSON.
 //!
-//! * `args`: the arguments as typed; `settings`: the same, validated
+//! * `args`: the arguments; `settings`: those that all loads share; `limits`: their validation
 //! * `connections`: the connections of one run
 //! * `source`: keys, values and choices, drawn from a seed
 //! * `budget`: when a run ends; `worker`: the closed loop; `tally` and `latency`: the results
 //! * `servers`: CPU time, memory and written bytes of the servers, read from `/proc`
 //! * `report`: the printed line
-//! * `load`: the loads, one file each
+//! * `load`: the loads
 //! * `compare`: three nodes of etcd and three of ours, as a Markdown table
 
 pub(crate) mod args;
@@ -19,6 +19,7 @@ mod budget;
 mod compare;
 mod connections;
 mod latency;
+mod limits;
 mod load;
 mod report;
 mod servers;
@@ -31,14 +32,13 @@ use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 use crate::processes::or_interrupted;
 use args::{Arguments, Target};
-use settings::Settings;
 
 /// Runs one load, or the comparison, and prints the result.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.target {
         Target::Load(load) => {
-            let settings = Settings::check(load.common())?;
-            let report = runtime(settings.threads)?.block_on(load::run(load, &settings))?;
+            load.settings().check()?;
+            let report = runtime(load.settings().threads)?.block_on(load::run(load))?;
             say!("{}", report.to_json());
             Ok(())
         }

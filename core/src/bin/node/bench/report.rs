@@ -16,17 +16,17 @@ pub(super) struct Report {
     clients: usize,
     /// A number of bytes, or a range of them.
     pub(super) value_size: Value,
-    seconds: f64,
+    pub(super) seconds: f64,
     pub(super) ops_per_second: f64,
     #[serde(flatten)]
     pub(super) latency: Percentiles,
     pub(super) errors: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) first_error: Option<String>,
+    first_error: Option<String>,
     conflicts: u64,
     /// Fields that only this load reports.
     #[serde(flatten)]
-    pub(super) particulars: BTreeMap<&'static str, Value>,
+    particulars: BTreeMap<&'static str, Value>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     kinds: BTreeMap<&'static str, Percentiles>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,6 +63,11 @@ impl Report {
     pub(super) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.particulars.insert(name, value.into());
         self
+    }
+
+    /// The value of a field that [`Self::with`] has added, if that is a number.
+    pub(super) fn number(&self, name: &str) -> Option<f64> {
+        self.particulars.get(name)?.as_f64()
     }
 
     pub(super) fn to_json(&self) -> String {

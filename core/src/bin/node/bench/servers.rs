@@ -58,11 +58,11 @@ impl Usage {
     }
 }
 
-/// Lets the peak memory of each process begin again at what it has now.
+/// Resets the peak memory of each process to its current resident memory.
 pub(super) fn reset_peaks(pids: &[u32]) -> Result<(), Failure> {
     for pid in pids {
         let path = format!("/proc/{pid}/clear_refs");
-        // The kernel's code for the peak alone. Other codes clear the marks of pages in use.
+        // The value 5 resets only the peak. Other values clear the referenced bits of pages.
         fs::write(&path, "5").context(Exit::Failed, format!("writing {path}"))?;
     }
     Ok(())

@@ -1,176 +1,133 @@
-//! The validated settings of a run.
+//! The settings that all loads share, and their limits.
 
-use super::args::Common;
+use super::limits::Limits;
 use crate::client::Endpoint;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
+use clap::Args;
 use std::time::Duration;
 
-const MAX_CLIENTS: usize = 4096;
-const MAX_TOTAL: u64 = 50_000_000;
-const MAX_SECONDS: u64 = 900;
-const MAX_VALUE: usize = 1 << 20;
-const MAX_KEY: usize = 64 << 10;
+/// The most operations of one load.
+pub(super) const MAX_TOTAL: u64 = 50_000_000;
 /// Enough that flow control of a connection slows no load, and few enough that the cost of
 /// accepting connections does not matter.
 const USUAL_CONNECTIONS: usize = 16;
 
-/// The checked settings of one load.
-#[derive(Clone, Debug)]
+/// The settings that all loads share.
+#[derive(Clone, Debug, Args)]
 pub(super) struct Settings {
-    pub(super) endpoints: Vec<Endpoint>,
-    pub(super) spread: Spread,
+    /// Endpoints, separated by commas. The connections are HTTP/2 without TLS.
+    #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
+    pub(super) endpoints: Vec<String>,
+    /// Allow endpoints that are not loopback addresses.
+    #[arg(long)]
+    pub(super) anywhere: bool,
+    /// Use only the leader's endpoint.
+    #[arg(long)]
+    pub(super) leader: bool,
+    /// Concurrent clients.
+    #[arg(long, default_value_t = 16)]
     pub(super) clients: usize,
+    /// Connections, spread over the endpoints; 0 means --clients, at most 16.
+    #[arg(long, default_value_t = 0)]
     pub(super) connections: usize,
+    /// Stop after this many operations.
+    #[arg(long, default_value_t = 100_000)]
     pub(super) total: u64,
-    pub(super) duration: Duration,
+    /// Stop after this many seconds.
+    #[arg(long, default_value_t = 60)]
+    pub(super) seconds: u64,
+    /// Bytes of a value.
+    #[arg(long, default_value_t = 256)]
     pub(super) value_size: usize,
+    /// Bytes of a key. Shorter keys are padded, longer ones stay as they are.
+    #[arg(long, default_value_t = 0)]
     pub(super) key_size: usize,
+    /// The prefix of every key.
+    #[arg(long, default_value = "/load/")]
     pub(super) prefix: String,
+    /// The number of different random keys.
+    #[arg(long, default_value_t = 100_000)]
     pub(super) key_space: u64,
+    /// The seed of every random choice.
+    #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
+    /// Threads of the load itself.
+    #[arg(long, default_value_t = 2)]
     pub(super) threads: usize,
-    pub(super) timeout: Duration,
+    /// Time limit of one request, in milliseconds.
+    #[arg(long, default_value_t = 10_000)]
+    pub(super) timeout_ms: u64,
+    /// Process ids of servers on this machine. Their CPU time, memory and written bytes are
+    /// reported.
+    #[arg(long, value_delimiter = ',')]
     pub(super) server_pids: Vec<u32>,
 }
 
-/// Which endpoints get connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Spread {
-    /// All endpoints, in turn.
-    Everywhere,
-    /// Only the leader's endpoint.
-    LeaderOnly,
-}
-
 impl Settings {
-    /// Validates everything and reports every error.
-    pub(super) fn check(common: &Common) -> Result<Self, Failure> {
-        let mut errors = Vec::new();
-        let mut require = |holds: bool, rule: String| {
-            if !holds {
-                errors.push(rule);
-            }
-        };
-        let within = |n: u64, most: u64| (1..=most).contains(&n);
-        require(
-            within(common.clients as u64, MAX_CLIENTS as u64),
-            format!("--clients is 1 to {MAX_CLIENTS}"),
-        );
-        require(
-            common.connections <= MAX_CLIENTS,
-            format!("--connections is at most {MAX_CLIENTS}"),
-        );
-        require(
-            within(common.total, MAX_TOTAL),
-            format!("--total is 1 to {MAX_TOTAL}"),
-        );
-        require(
-            within(common.seconds, MAX_SECONDS),
-            format!("--seconds is 1 to {MAX_SECONDS}"),
-        );
-        require(
-            common.value_size <= MAX_VALUE,
-            format!("--value-size is at most {MAX_VALUE}"),
-        );
-        require(
-            common.key_size <= MAX_KEY,
-            format!("--key-size is at most {MAX_KEY}"),
-        );
-        require(
-            !common.prefix.is_empty() && common.prefix.is_ascii(),
-            "--prefix is not empty, and ASCII".into(),
-        );
-        require(common.key_space > 0, "--key-space is at least 1".into());
-        require(
-            within(common.threads as u64, 64),
-            "--threads is 1 to 64".into(),
-        );
-        require(
-            within(common.timeout_ms, 600_000),
-            "--timeout-ms is 1 to 600000".into(),
-        );
-        let mut endpoints = Vec::with_capacity(common.endpoints.len());
-        for typed in &common.endpoints {
-            match Endpoint::parse(typed) {
-                Ok(e) if common.anywhere || e.is_loopback() => endpoints.push(e),
-                Ok(e) => errors.push(format!(
-                    "{e} is not a loopback address (--anywhere allows it)"
-                )),
-                Err(error) => errors.push(error),
-            }
-        }
-        if !errors.is_empty() {
-            return Err(Failure::usage(&errors));
-        }
-        let connections = match common.connections {
-            0 => common.clients.min(USUAL_CONNECTIONS),
-            n => n,
-        };
-        let spread = if common.leader {
-            Spread::LeaderOnly
-        } else {
-            Spread::Everywhere
-        };
-        Ok(Self {
-            endpoints,
-            spread,
-            clients: common.clients,
-            connections,
-            total: common.total,
-            duration: Duration::from_secs(common.seconds),
-            value_size: common.value_size,
-            key_size: common.key_size,
-            prefix: common.prefix.clone(),
-            key_space: common.key_space,
-            seed: common.seed,
-            threads: common.threads,
-            timeout: Duration::from_millis(common.timeout_ms),
-            server_pids: common.server_pids.clone(),
-        })
+    /// Validates all settings and reports every error.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let endpoints = self.endpoints.iter().map(|typed| self.endpoint(typed));
+        let has_prefix = !self.prefix.is_empty() && self.prefix.is_ascii();
+        Limits(endpoints.filter_map(Result::err).collect())
+            .within("clients", self.clients as u64, 1, 4096)
+            .within("connections", self.connections as u64, 0, 4096)
+            .within("total", self.total, 1, MAX_TOTAL)
+            .within("seconds", self.seconds, 1, 900)
+            .within("value-size", self.value_size as u64, 0, 1 << 20)
+            .within("key-size", self.key_size as u64, 0, 64 << 10)
+            .require(has_prefix, "--prefix is not empty, and ASCII")
+            .require(self.key_space > 0, "--key-space is at least 1")
+            .within("threads", self.threads as u64, 1, 64)
+            .within("timeout-ms", self.timeout_ms, 1, 600_000)
+            .finish()
     }
 
-    /// The settings that `quorate bench compare` and tests start from: 16 clients and values of 256
-    /// bytes.
-    pub(super) fn usual(endpoints: Vec<Endpoint>, duration: Duration) -> Self {
-        Self {
-            endpoints,
-            spread: Spread::Everywhere,
-            clients: USUAL_CONNECTIONS,
-            connections: USUAL_CONNECTIONS,
-            total: MAX_TOTAL,
-            duration,
-            value_size: 256,
-            key_size: 0,
-            prefix: "/load/".into(),
-            key_space: 100_000,
-            seed: 1,
-            threads: 2,
-            timeout: Duration::from_secs(10),
-            server_pids: Vec::new(),
+    fn endpoint(&self, typed: &str) -> Result<Endpoint, String> {
+        match Endpoint::parse(typed)? {
+            endpoint if self.anywhere || endpoint.is_loopback() => Ok(endpoint),
+            endpoint => Err(format!(
+                "{endpoint} is not a loopback address (--anywhere allows it)"
+            )),
         }
     }
 
-    pub(super) fn clients(mut self, clients: usize) -> Self {
-        self.clients = clients;
-        self.connections = clients.min(USUAL_CONNECTIONS);
-        self
+    /// Parses the endpoints. Fails for one that is malformed or not allowed.
+    pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        let parsed = self.endpoints.iter().map(|typed| self.endpoint(typed));
+        let parsed: Result<_, String> = parsed.collect();
+        parsed.map_err(|error| Failure::new(Exit::Usage, error))
+    }
+
+    /// The number of connections to open.
+    pub(super) fn connections(&self) -> usize {
+        match self.connections {
+            0 => self.clients.min(USUAL_CONNECTIONS),
+            connections => connections,
+        }
+    }
+
+    /// How long a load lasts at most.
+    pub(super) fn duration(&self) -> Duration {
+        Duration::from_secs(self.seconds)
+    }
+
+    /// The timeout of one request.
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::Parser;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        common: Common,
-    }
+    use crate::bench::args::Load;
 
     fn check(arguments: &[&str]) -> Result<Settings, String> {
-        let line = Line::try_parse_from([&["bench"], arguments].concat()).unwrap();
-        Settings::check(&line.common).map_err(|failure| failure.to_string())
+        let load = Load::parse("put", &arguments.join(" "));
+        Ok(load
+            .map_err(|failure| failure.to_string())?
+            .settings()
+            .clone())
     }
 
     #[test]
@@ -226,7 +183,7 @@ mod tests {
 
     #[test]
     fn few_clients_have_a_connection_each() {
-        assert_eq!(check(&["--clients", "3"]).unwrap().connections, 3);
-        assert_eq!(check(&["--clients", "300"]).unwrap().connections, 16);
+        assert_eq!(check(&["--clients", "3"]).unwrap().connections(), 3);
+        assert_eq!(check(&["--clients", "300"]).unwrap().connections(), 16);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::settings::Settings;
 use bytes::Bytes;
+use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -49,9 +50,18 @@ impl Source {
         padded(format!("{}{number:012}", self.prefix), self.key_size)
     }
 
-    pub(super) fn random_key(&mut self) -> Bytes {
-        let number = self.below(self.key_space);
-        self.key(number)
+    /// Draws the number of a key from the key space.
+    pub(super) fn key_number(&mut self) -> u64 {
+        self.below(self.key_space)
+    }
+
+    /// A put of a new value to the key `number`.
+    pub(super) fn put(&mut self, number: u64) -> PutRequest {
+        PutRequest {
+            key: self.key(number),
+            value: self.value(),
+            ..PutRequest::default()
+        }
     }
 
     pub(super) fn value(&mut self) -> Bytes {
@@ -81,6 +91,16 @@ pub(super) fn number_in(key: &[u8], prefix: &str) -> Option<usize> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
+/// A request for the first `limit` keys that start with `prefix`. Limit 0 asks for all of them.
+pub(super) fn range_of(prefix: &str, limit: u32) -> RangeRequest {
+    RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: end_of(prefix),
+        limit: i64::from(limit),
+        ..RangeRequest::default()
+    }
+}
+
 /// The first key after all that start with `prefix`.
 pub(super) fn end_of(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
@@ -93,10 +113,10 @@ pub(super) fn end_of(prefix: &str) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
+    use crate::bench::args::Load;
 
     fn settings(seed: u64) -> Settings {
-        let mut settings = Settings::usual(Vec::new(), Duration::from_secs(1));
+        let mut settings = Load::parse("put", "").unwrap().settings().clone();
         settings.seed = seed;
         settings
     }
@@ -105,7 +125,7 @@ mod tests {
     fn equal_seeds_draw_alike_and_others_do_not() {
         let draw = |seed, client| {
             let mut source = Source::many(&settings(seed), 2).remove(client);
-            (source.random_key(), source.value())
+            (source.key_number(), source.value())
         };
         assert_eq!(draw(1, 0), draw(1, 0));
         assert_ne!(draw(1, 0), draw(1, 1));

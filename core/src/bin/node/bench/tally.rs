@@ -7,19 +7,19 @@ use std::time::Duration;
 pub(super) struct Tally {
     kinds: &'static [&'static str],
     latencies: Vec<Latency>,
-    /// Compares that failed. The server answered and wrote nothing.
+    /// Compares that failed. The server responded and wrote nothing.
     pub(super) conflicts: u64,
     pub(super) errors: u64,
     pub(super) first_error: Option<String>,
 }
 
-/// The result of an operation that was answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// The operation succeeded.
-    Done,
-    /// Its compare failed.
-    Conflict,
+/// What a load counts of a response. The default is a success of the first kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Response {
+    /// The position of the operation's kind in the kinds of the [`Tally`].
+    pub(super) kind: usize,
+    /// Whether the compare of a transaction failed.
+    pub(super) conflict: bool,
 }
 
 impl Tally {
@@ -33,9 +33,9 @@ impl Tally {
         }
     }
 
-    pub(super) fn answered(&mut self, kind: usize, answer: Answer, latency: Duration) {
-        self.latencies[kind].record(latency);
-        self.conflicts += u64::from(answer == Answer::Conflict);
+    pub(super) fn record(&mut self, response: Response, latency: Duration) {
+        self.latencies[response.kind].record(latency);
+        self.conflicts += u64::from(response.conflict);
     }
 
     pub(super) fn failed(&mut self, error: &(impl ToString + ?Sized)) {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Figures {
     values: BTreeMap<String, Vec<f64>>,
-    errors: BTreeMap<String, u64>,
+    /// The number of failed requests of each load that had any.
+    pub(super) errors: BTreeMap<String, u64>,
 }
 
 impl Figures {
@@ -24,21 +25,8 @@ impl Figures {
     pub(super) fn median(&self, name: &str) -> Option<f64> {
         let mut values = self.values.get(name)?.clone();
         values.sort_by(f64::total_cmp);
-        let middle = values.len() / 2;
-        if values.len() % 2 == 1 {
-            Some(values[middle])
-        } else {
-            Some(f64::midpoint(
-                *values.get(middle.checked_sub(1)?)?,
-                values[middle],
-            ))
-        }
-    }
-
-    pub(super) fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.errors
-            .iter()
-            .map(|(load, &errors)| (load.as_str(), errors))
+        let (lower, upper) = ((values.len() - 1) / 2, values.len() / 2);
+        Some(f64::midpoint(values[lower], values[upper]))
     }
 }
 
@@ -64,6 +52,6 @@ mod tests {
         figures.add_errors("put", 0);
         figures.add_errors("get", 2);
         figures.add_errors("get", 3);
-        assert_eq!(figures.errors().collect::<Vec<_>>(), [("get", 5)]);
+        assert_eq!(Vec::from_iter(figures.errors), [("get".to_owned(), 5)]);
     }
 }

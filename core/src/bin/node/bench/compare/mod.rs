@@ -18,30 +18,23 @@ mod round;
 mod table;
 
 use super::args::Compare;
+use super::limits::Limits;
 use crate::exit::{Context, Exit, Failure};
 use crate::print;
 use crate::processes::Program;
 use figures::Figures;
 use plan::Selection;
+use round::Round;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// The choice, the number and the length of the measurements.
-struct Extent {
-    selection: Selection,
-    load: Duration,
-    write: Duration,
-    idle: Duration,
-    kills: usize,
-}
-
-/// A directory that is removed when the run ends.
+/// A directory that is removed when it is dropped, so that no write-back of old data slows the next
+/// measurement.
 struct Scratch(PathBuf);
 
 impl Scratch {
-    fn new(parent: &Path) -> Result<Self, Failure> {
-        let path = parent.join(format!("quorate-bench-{}", std::process::id()));
+    fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
+        let path = parent.join(name);
         let what = format!("making the directory {}", path.display());
         fs::create_dir_all(&path).context(Exit::Failed, what)?;
         Ok(Self(path))
@@ -57,66 +50,43 @@ impl Drop for Scratch {
 
 /// Measures and prints the table.
 pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
-    let extent = check(compare)?;
+    let wanted = Selection::new(&compare.only);
+    Limits::default()
+        .within("rounds", compare.rounds, 1, 100)
+        .within("seconds", compare.seconds, 1, 900)
+        .within("write-seconds", compare.write_seconds, 0, 900)
+        .within("idle-seconds", compare.idle_seconds, 0, 900)
+        .within("kills", compare.kills, 0, 100)
+        .require(!wanted.figures().is_empty(), "--only selects no figure")
+        .finish()?;
     let etcd = Program::etcd(&compare.etcd);
     if etcd.is_none() {
         let path = compare.etcd.display();
         eprintln!("No etcd runs as `{path}`: ours is measured alone and nothing can be compared.");
     }
-    let ours = if compare.etcd_only {
-        None
-    } else {
-        Some(Program::ourselves()?)
-    };
-    let mut programs: Vec<Program> = etcd.into_iter().chain(ours).collect();
-    let scratch = Scratch::new(&compare.directory)?;
-    let mut figures: Vec<(Program, Figures)> = programs
-        .iter()
-        .map(|program| (program.clone(), Figures::default()))
-        .collect();
-    for round in 1..=compare.rounds {
-        for program in &programs {
-            eprintln!("round {round} of {}: {}", compare.rounds, program.name());
-            let directory = scratch.0.join(format!("{}-{round}", program.name()));
-            let what = format!("making the directory {}", directory.display());
-            fs::create_dir_all(&directory).context(Exit::Failed, what)?;
-            let entry = figures.iter_mut().find(|(of, _)| of == program);
-            let (_, into) = entry.expect("every program has its figures");
-            let once = round == 1;
-            round::measure(program, &directory, &extent, once, into).await?;
-            // Deleted now, so that no write-back of old data slows the next measurement.
-            let _ = fs::remove_dir_all(&directory);
+    let ours = (!compare.etcd_only).then(Program::ourselves).transpose()?;
+    let programs = etcd.into_iter().chain(ours);
+    let mut measured: Vec<_> = programs.map(|one| (one, Figures::default())).collect();
+    let name = format!("quorate-bench-{}", std::process::id());
+    let scratch = Scratch::new(&compare.directory, &name)?;
+    for number in 1..=compare.rounds {
+        let mut turns: Vec<_> = measured.iter_mut().collect();
+        if number.is_multiple_of(2) {
+            turns.reverse();
         }
-        programs.reverse();
+        for (program, figures) in turns {
+            eprintln!("round {number} of {}: {}", compare.rounds, program.name());
+            let directory = Scratch::new(&scratch.0, &format!("{}-{number}", program.name()))?;
+            let mut round = Round {
+                compare,
+                wanted: &wanted,
+                program,
+                directory: &directory.0,
+                figures,
+            };
+            round.measure(number == 1).await?;
+        }
     }
-    print::text(&table::markdown(&figures, &extent.selection));
+    print::text(&table::markdown(&measured, &wanted));
     Ok(())
-}
-
-fn check(compare: &Compare) -> Result<Extent, Failure> {
-    let mut errors = Vec::new();
-    let mut within = |name: &str, value: u64, least: u64, most: u64| {
-        if !(least..=most).contains(&value) {
-            errors.push(format!("--{name} is {least} to {most}"));
-        }
-    };
-    within("rounds", compare.rounds as u64, 1, 100);
-    within("seconds", compare.seconds, 1, 900);
-    within("write-seconds", compare.write_seconds, 0, 900);
-    within("idle-seconds", compare.idle_seconds, 0, 900);
-    within("kills", compare.kills as u64, 0, 100);
-    let selection = Selection::new(&compare.only);
-    if selection.figures().is_empty() {
-        errors.push("--only selects no figure".into());
-    }
-    if !errors.is_empty() {
-        return Err(Failure::usage(&errors));
-    }
-    Ok(Extent {
-        selection,
-        load: Duration::from_secs(compare.seconds),
-        write: Duration::from_secs(compare.write_seconds),
-        idle: Duration::from_secs(compare.idle_seconds),
-        kills: compare.kills,
-    })
 }

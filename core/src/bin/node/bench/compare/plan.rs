@@ -1,34 +1,24 @@
 //! The measurements and the target for each figure.
 
 use super::bar::Bar;
-use crate::bench::args::TxnKind;
-use crate::bench::load::Consistency;
 
-/// A load with its number of clients and its targets.
+/// A load and its targets.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
     pub(super) name: &'static str,
-    pub(super) kind: Kind,
-    pub(super) clients: usize,
-    pub(super) value_size: usize,
-    throughput: Bar,
-    p50: Bar,
-    p99: Bar,
-    cpu: Bar,
+    /// The arguments of `quorate bench` that run the load.
+    pub(super) line: &'static str,
+    /// The target for each of [`MEASURES`].
+    bars: [Bar; 4],
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
-    Put,
-    Get(Consistency),
-    /// Ranges of a hundred keys.
-    Range,
-    Txn(TxnKind),
-    Mixed,
-    /// Each client is a watcher.
-    Watch,
-    Lease,
-}
+/// The figures of every load, with their decimals.
+const MEASURES: [(&str, usize); 4] = [
+    ("operations/s", 0),
+    ("p50 ms", 2),
+    ("p99 ms", 2),
+    ("CPU µs/operation", 0),
+];
 
 /// One line of the table.
 #[derive(Clone, Debug)]
@@ -39,114 +29,79 @@ pub(super) struct Figure {
     pub(super) decimals: usize,
 }
 
-/// The loads, in the order in which they are run.
+/// The loads, in the order in which they are run. A load has 64 clients unless it names a number.
 static CASES: [Case; 12] = [
-    Case {
-        throughput: Bar::None,
-        p50: Bar::AtMostTimes(1.0),
-        ..put("put 256 B, 1 client", 1)
-    },
-    put("put 256 B, 16 clients", 16),
-    put("put 256 B, 64 clients", 64),
-    put("put 256 B, 256 clients", 256),
-    txn("txn create 1 KiB, 64 clients", TxnKind::Create),
-    txn("txn update 1 KiB, 64 clients", TxnKind::Update),
+    case(
+        "put 256 B, 1 client",
+        "put --clients 1",
+        [NONE, NO_SLOWER, NONE, LESS_CPU],
+    ),
+    case("put 256 B, 16 clients", "put --clients 16", faster(1.5)),
+    case("put 256 B, 64 clients", "put", faster(1.5)),
+    case("put 256 B, 256 clients", "put --clients 256", faster(1.5)),
+    case(
+        "txn create 1 KiB, 64 clients",
+        "txn --kind create --value-size 1024 --prefix /txn/create/",
+        faster(2.0),
+    ),
+    case(
+        "txn update 1 KiB, 64 clients",
+        "txn --kind update --value-size 1024 --prefix /txn/update/ --key-space 10000",
+        faster(2.0),
+    ),
     case(
         "get linearizable, 64 clients",
-        Kind::Get(Consistency::Linearizable),
+        "get --key-space 10000 --preload 10000",
+        faster(1.5),
     ),
-    Case {
-        throughput: Bar::AtLeastTimes(1.2),
-        ..case(
-            "get serializable, 64 clients",
-            Kind::Get(Consistency::Serializable),
-        )
-    },
-    Case {
-        cpu: Bar::None,
-        ..case("range of 100 keys, 64 clients", Kind::Range)
-    },
-    Case {
-        clients: 32,
-        ..case("mixed as from Kubernetes, 32 clients", Kind::Mixed)
-    },
-    Case {
-        clients: 1_000,
-        p99: Bar::AtMostTimes(1.0),
-        cpu: Bar::None,
-        ..case("events to 1,000 watchers", Kind::Watch)
-    },
-    Case {
-        throughput: Bar::AtLeastTimes(1.0),
-        cpu: Bar::None,
-        ..case("lease keep-alive, 64 clients", Kind::Lease)
-    },
+    case(
+        "get serializable, 64 clients",
+        "get --key-space 10000 --preload 10000 --serializable",
+        faster(1.2),
+    ),
+    case(
+        "range of 100 keys, 64 clients",
+        "range --prefix /range/ --preload 100 --limit 0",
+        [Bar::AtLeastTimes(1.5), NONE, NONE, NONE],
+    ),
+    case(
+        "mixed as from Kubernetes, 32 clients",
+        "mixed --clients 32",
+        faster(1.5),
+    ),
+    case(
+        "events to 1,000 watchers",
+        "watch --prefix /watched/ --watchers 1000 --rate 0",
+        [Bar::AtLeastTimes(1.5), NONE, NO_SLOWER, NONE],
+    ),
+    case(
+        "lease keep-alive, 64 clients",
+        "lease",
+        [Bar::AtLeastTimes(1.0), NONE, NONE, NONE],
+    ),
 ];
 
-/// A load with the usual clients, values and targets.
-const fn case(name: &'static str, kind: Kind) -> Case {
-    Case {
-        name,
-        kind,
-        clients: 64,
-        value_size: 256,
-        throughput: Bar::AtLeastTimes(1.5),
-        p50: Bar::None,
-        p99: Bar::None,
-        cpu: Bar::AtMostTimes(0.6),
-    }
+const NONE: Bar = Bar::None;
+const NO_SLOWER: Bar = Bar::AtMostTimes(1.0);
+const LESS_CPU: Bar = Bar::AtMostTimes(0.6);
+
+/// The usual targets: `times` the throughput of etcd, with less CPU time.
+const fn faster(times: f64) -> [Bar; 4] {
+    [Bar::AtLeastTimes(times), NONE, NONE, LESS_CPU]
 }
 
-const fn put(name: &'static str, clients: usize) -> Case {
-    Case {
-        clients,
-        ..case(name, Kind::Put)
-    }
-}
-
-const fn txn(name: &'static str, kind: TxnKind) -> Case {
-    Case {
-        value_size: 1024,
-        throughput: Bar::AtLeastTimes(2.0),
-        ..case(name, Kind::Txn(kind))
-    }
+const fn case(name: &'static str, line: &'static str, bars: [Bar; 4]) -> Case {
+    Case { name, line, bars }
 }
 
 impl Case {
-    pub(super) fn throughput(&self) -> String {
-        format!("{}: operations/s", self.name)
-    }
-
-    pub(super) fn p50(&self) -> String {
-        format!("{}: p50 ms", self.name)
-    }
-
-    pub(super) fn p99(&self) -> String {
-        format!("{}: p99 ms", self.name)
-    }
-
-    pub(super) fn cpu(&self) -> String {
-        format!("{}: CPU µs/operation", self.name)
-    }
-
-    fn figures(&self) -> [Figure; 4] {
-        [
-            (self.throughput(), self.throughput, 0),
-            (self.p50(), self.p50, 2),
-            (self.p99(), self.p99, 2),
-            (self.cpu(), self.cpu, 0),
-        ]
-        .map(Figure::from)
-    }
-}
-
-impl From<(String, Bar, usize)> for Figure {
-    fn from((name, bar, decimals): (String, Bar, usize)) -> Self {
-        Self {
-            name,
-            bar,
-            decimals,
-        }
+    /// The lines of the table for this load, in the order of [`MEASURES`].
+    pub(super) fn figures(&self) -> [Figure; 4] {
+        std::array::from_fn(|measure| Figure {
+            name: format!("{}: {}", self.name, MEASURES[measure].0),
+            bar: self.bars[measure],
+            decimals: MEASURES[measure].1,
+        })
     }
 }
 
@@ -190,10 +145,6 @@ impl Selection {
         self.0.is_empty() || self.0.iter().any(|text| name.contains(text))
     }
 
-    pub(super) fn has_any(&self, names: &[&str]) -> bool {
-        names.iter().any(|name| self.has(name))
-    }
-
     /// The loads with at least one wanted figure.
     pub(super) fn cases(&self) -> impl Iterator<Item = &'static Case> {
         let wanted = move |case: &&Case| case.figures().iter().any(|figure| self.has(&figure.name));
@@ -202,7 +153,11 @@ impl Selection {
 
     /// The lines of the table, in order.
     pub(super) fn figures(&self) -> Vec<Figure> {
-        let others = OTHERS.map(|(name, bar, decimals)| Figure::from((name.into(), bar, decimals)));
+        let others = OTHERS.map(|(name, bar, decimals)| Figure {
+            name: name.into(),
+            bar,
+            decimals,
+        });
         let all = CASES.iter().flat_map(Case::figures).chain(others);
         all.filter(|figure| self.has(&figure.name)).collect()
     }
@@ -211,6 +166,18 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_load_is_a_valid_command_line_with_the_clients_of_its_name() {
+        for Case { name, line, .. } in &CASES {
+            let load = crate::bench::args::Load::parse(line, "--clients 64").unwrap();
+            let clients = format!(", {} client", load.settings().clients);
+            assert!(
+                name.contains(&clients) || name.ends_with("watchers"),
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn a_text_selects_the_loads_and_the_lines_with_it() {

@@ -3,7 +3,6 @@
 use super::figures::Figures;
 use super::plan::{Figure, Selection};
 use crate::processes::Program;
-use std::fmt::Write;
 
 /// Returns the whole table, with the versions above it and the errors below it.
 pub(super) fn markdown(measured: &[(Program, Figures)], selection: &Selection) -> String {
@@ -12,39 +11,22 @@ pub(super) fn markdown(measured: &[(Program, Figures)], selection: &Selection) -
     let ours = of(|program| matches!(program, Program::Quorate(_)));
     let mut text = String::new();
     for (program, _) in measured {
-        let version = program
-            .version()
-            .unwrap_or_else(|| "version unknown".into());
-        line(&mut text, format_args!("* {}: {version}", program.name()));
+        let version = program.version();
+        let version = version.as_deref().unwrap_or("version unknown");
+        text += &format!("* {}: {version}\n", program.name());
     }
-    line(
-        &mut text,
-        format_args!("\n| figure | etcd | quorate | ratio | bar | |"),
-    );
-    line(&mut text, format_args!("|---|--:|--:|--:|---|---|"));
+    text += "\n| figure | etcd | quorate | ratio | bar | |\n|---|--:|--:|--:|---|---|\n";
     for figure in selection.figures() {
-        let median = |of: Option<&(Program, Figures)>| {
-            of.and_then(|(_, figures)| figures.median(&figure.name))
-        };
-        line(
-            &mut text,
-            format_args!("{}", row(&figure, median(etcd), median(ours))),
-        );
+        let [etcd, ours] = [etcd, ours].map(|of| of?.1.median(&figure.name));
+        text += &row(&figure, etcd, ours);
     }
     for (program, figures) in measured {
-        for (load, errors) in figures.errors() {
+        for (load, errors) in &figures.errors {
             let name = program.name();
-            line(
-                &mut text,
-                format_args!("\n{name} answered {errors} requests of `{load}` with errors."),
-            );
+            text += &format!("\n{name} answered {errors} requests of `{load}` with errors.\n");
         }
     }
     text
-}
-
-fn line(text: &mut String, arguments: std::fmt::Arguments<'_>) {
-    writeln!(text, "{arguments}").expect("a string takes everything");
 }
 
 fn row(figure: &Figure, etcd: Option<f64>, ours: Option<f64>) -> String {
@@ -56,13 +38,9 @@ fn row(figure: &Figure, etcd: Option<f64>, ours: Option<f64>) -> String {
         _ => "–".into(),
     };
     let (name, bar) = (&figure.name, figure.bar);
-    let verdict = bar.judge(etcd, ours);
-    format!(
-        "| {name} | {} | {} | {ratio} | {} | {verdict} |",
-        shown(etcd),
-        shown(ours),
-        bar.words()
-    )
+    let (target, verdict) = (bar.words(), bar.judge(etcd, ours));
+    let (etcd, ours) = (shown(etcd), shown(ours));
+    format!("| {name} | {etcd} | {ours} | {ratio} | {target} | {verdict} |\n")
 }
 
 #[cfg(test)]

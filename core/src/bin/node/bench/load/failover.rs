@@ -1,42 +1,35 @@
 //! The outage that writers see when a process, usually the leader, is killed.
 //!
-//! A write starts at every endpoint every few milliseconds, whether or not earlier ones were
-//! answered. The outage is the time from the signal to the first success of a write that *began
-//! after* it. A write that was already in flight may still succeed and would make the outage look
+//! A write starts at every endpoint every few milliseconds, whether or not earlier ones have
+//! ended. The outage is the time from the signal to the first success of a write that *began after*
+//! the signal. A write that was already in flight may still succeed and would make the outage look
 //! shorter.
 
-use super::put::put_request;
-use crate::bench::args::Signal;
+use crate::bench::args::{Failover, Signal};
+use crate::bench::limits::Limits;
 use crate::bench::report::Report;
-use crate::bench::settings::Settings;
 use crate::bench::source::Source;
-use crate::bench::tally::{Answer, Tally};
+use crate::bench::tally::{Response, Tally};
 use crate::client::Channel;
 use crate::exit::{Context, Exit, Failure};
-use rustix::process::{Pid, kill_process};
+use quorate::proto::etcdserverpb::PutRequest;
+use rustix::process::{self, Pid, kill_process};
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
+
+/// The field with the length of the outage. It is null if no write succeeded after the signal.
+pub(in crate::bench) const OUTAGE_MS: &str = "outage_ms";
 
 /// How long writes continue after the first success, to check that later writes succeed too.
 const AFTERMATH: Duration = Duration::from_secs(1);
 
-/// The process to kill, the signal and the time.
-pub(in crate::bench) struct Plan {
-    pid: Pid,
-    signal: Signal,
-    kill_after: Duration,
-    probe_every: Duration,
-}
-
 /// The outage as the writers saw it.
-pub(in crate::bench) struct Outage {
-    /// The time from the signal to the first success of a write that began after it. `None` if
-    /// there was none.
-    pub(in crate::bench) length: Option<Duration>,
+#[derive(Default)]
+struct Outage {
+    /// The time from the signal to the first success of a write that began after the signal.
+    length: Option<Duration>,
     written_before: u64,
     failed_after: u64,
-    tally: Tally,
-    wall: Duration,
 }
 
 struct Probe {
@@ -45,150 +38,90 @@ struct Probe {
     error: Option<String>,
 }
 
-impl Plan {
-    pub(in crate::bench) fn check(
-        pid: u32,
-        signal: Signal,
-        kill_after_ms: u64,
-        probe_ms: u64,
-    ) -> Result<Self, Failure> {
-        let mut errors = Vec::new();
-        // Process id 0 would mean this process's whole group, and 1 is the machine's init.
-        let process = i32::try_from(pid)
-            .ok()
-            .filter(|&pid| pid > 1)
-            .and_then(Pid::from_raw);
-        if process.is_none() {
-            errors.push("--kill-pid is a process id above 1".into());
-        }
-        if !(1..=10_000).contains(&probe_ms) {
-            errors.push("--probe-ms is 1 to 10000".into());
-        }
-        match process {
-            Some(pid) if errors.is_empty() => Ok(Self {
-                pid,
-                signal,
-                kill_after: Duration::from_millis(kill_after_ms),
-                probe_every: Duration::from_millis(probe_ms),
-            }),
-            _ => Err(Failure::usage(&errors)),
+impl Outage {
+    /// Counts a write. `killed` is the time of the signal, if it was sent.
+    fn count(&mut self, probe: &Probe, killed: Option<Instant>) {
+        let began_after = killed.filter(|killed| probe.begun > *killed);
+        if probe.error.is_some() {
+            self.failed_after += u64::from(began_after.is_some());
+        } else if let Some(killed) = began_after {
+            self.length = self.length.into_iter().chain([probe.ended - killed]).min();
+        } else {
+            self.written_before += u64::from(killed.is_none_or(|killed| probe.ended < killed));
         }
     }
+}
 
-    fn kill(&self) -> Result<(), Failure> {
-        let signal = match self.signal {
-            Signal::Kill => rustix::process::Signal::KILL,
-            Signal::Term => rustix::process::Signal::TERM,
-        };
-        let what = || format!("ending process {}", self.pid.as_raw_nonzero());
-        kill_process(self.pid, signal).context(Exit::Failed, what())
-    }
+/// Validates the arguments, and returns the process to kill.
+fn check(pid: u32, probe_ms: u64) -> Result<Pid, Failure> {
+    // Process id 0 would mean this process's whole group, and 1 is the machine's init.
+    let pid = i32::try_from(pid).unwrap_or(0);
+    Limits::default()
+        .require(pid > 1, "--kill-pid is a process id above 1")
+        .within("probe-ms", probe_ms, 1, 10_000)
+        .finish()?;
+    Ok(Pid::from_raw(pid).expect("the id is positive"))
 }
 
 /// Writes, kills the process, and writes until the cluster accepts writes again or the run is over.
-pub(in crate::bench) async fn failover(
-    settings: &Settings,
-    plan: &Plan,
-) -> Result<Outage, Failure> {
-    let mut channels = Vec::with_capacity(settings.endpoints.len());
-    for endpoint in &settings.endpoints {
+pub(super) async fn run(load: &Failover) -> Result<Report, Failure> {
+    let (settings, pid) = (&load.settings, check(load.kill_pid, load.probe_ms)?);
+    let signal = match load.signal {
+        Signal::Kill => process::Signal::KILL,
+        Signal::Term => process::Signal::TERM,
+    };
+    let mut channels = Vec::new();
+    for endpoint in &settings.endpoints()? {
         channels.push(Channel::connect(endpoint).await?);
     }
-    let (sender, mut receiver) = unbounded_channel();
     let mut source = Source::single(settings);
-    let mut tick = tokio::time::interval(plan.probe_every);
-    let start = Instant::now();
-    let mut killed = None;
-    let mut recovered: Option<Instant> = None;
-    let mut probes: Vec<Probe> = Vec::new();
+    let mut tick = tokio::time::interval(Duration::from_millis(load.probe_ms));
+    let (start, mut killed) = (Instant::now(), None::<Instant>);
+    let (mut probes, mut outage) = (JoinSet::<Probe>::new(), Outage::default());
+    let mut tally = Tally::new(&["put"]);
     for number in 0..settings.total {
         tick.tick().await;
-        while let Ok(probe) = receiver.try_recv() {
-            if recovered.is_none() && probe_is_after(&probe, killed) {
-                recovered = Some(probe.ended);
+        while let Some(probe) = probes.try_join_next() {
+            let probe = probe.context(Exit::Failed, "a write of the load")?;
+            outage.count(&probe, killed);
+            match &probe.error {
+                None => tally.record(Response::default(), probe.ended - probe.begun),
+                Some(error) => tally.failed(error),
             }
-            probes.push(probe);
         }
-        let lasted = recovered.is_some_and(|since| since.elapsed() > AFTERMATH);
-        if lasted || start.elapsed() >= settings.duration {
+        let times = killed.zip(outage.length);
+        let lasted = times.is_some_and(|(killed, length)| killed.elapsed() > length + AFTERMATH);
+        if lasted || start.elapsed() >= settings.duration() {
             break;
         }
-        if killed.is_none() && start.elapsed() >= plan.kill_after {
+        if killed.is_none() && start.elapsed() >= Duration::from_millis(load.kill_after_ms) {
             killed = Some(Instant::now());
-            plan.kill()?;
+            let what = format!("ending process {}", load.kill_pid);
+            kill_process(pid, signal).context(Exit::Failed, what)?;
         }
         for channel in &channels {
-            let put = put_request(source.key(number), source.value());
-            tokio::spawn(probe(
-                channel.clone(),
-                put,
-                settings.timeout,
-                sender.clone(),
-            ));
+            let put = source.put(number);
+            probes.spawn(probe(channel.clone(), put, settings.timeout()));
         }
     }
-    let killed =
-        killed.ok_or_else(|| Failure::new(Exit::Failed, "the run ended before the signal"))?;
-    Ok(outage(killed, &probes, start.elapsed()))
+    killed.ok_or_else(|| Failure::new(Exit::Failed, "the run ended before the signal"))?;
+    let milliseconds = |length: Duration| (length.as_secs_f64() * 1e4).round() / 10.0;
+    Ok(Report::new("failover", settings, &tally, start.elapsed())
+        .with(OUTAGE_MS, outage.length.map(milliseconds))
+        .with("written_before", outage.written_before)
+        .with("failed_after", outage.failed_after))
 }
 
-async fn probe(
-    channel: Channel,
-    put: quorate::proto::etcdserverpb::PutRequest,
-    limit: Duration,
-    sender: UnboundedSender<Probe>,
-) {
+async fn probe(channel: Channel, put: PutRequest, timeout: Duration) -> Probe {
     let begun = Instant::now();
-    let error = match tokio::time::timeout(limit, channel.kv().put(put)).await {
-        Ok(Ok(_)) => None,
-        Ok(Err(status)) => Some(status.to_string()),
+    let error = match tokio::time::timeout(timeout, channel.kv().put(put)).await {
+        Ok(response) => response.err().map(|status| status.to_string()),
         Err(_) => Some("timed out".into()),
     };
-    let ended = Instant::now();
-    // The receiver is gone once the run is over.
-    let _ = sender.send(Probe {
+    Probe {
         begun,
-        ended,
+        ended: Instant::now(),
         error,
-    });
-}
-
-/// Whether the probe succeeded and began after the signal.
-fn probe_is_after(probe: &Probe, killed: Option<Instant>) -> bool {
-    probe.error.is_none() && killed.is_some_and(|killed| probe.begun > killed)
-}
-
-fn outage(killed: Instant, probes: &[Probe], wall: Duration) -> Outage {
-    let mut tally = Tally::new(&["put"]);
-    for probe in probes {
-        match &probe.error {
-            None => tally.answered(0, Answer::Done, probe.ended - probe.begun),
-            Some(error) => tally.failed(error),
-        }
-    }
-    let successes = probes
-        .iter()
-        .filter(|probe| probe_is_after(probe, Some(killed)));
-    let first = successes.map(|probe| probe.ended).min();
-    let count = |wanted: fn(&Probe, Instant) -> bool| {
-        probes.iter().filter(|probe| wanted(probe, killed)).count()
-    };
-    Outage {
-        length: first.map(|first| first - killed),
-        written_before: count(|probe, killed| probe.error.is_none() && probe.ended < killed) as u64,
-        failed_after: count(|probe, killed| probe.error.is_some() && probe.begun > killed) as u64,
-        tally,
-        wall,
-    }
-}
-
-impl Outage {
-    pub(super) fn report(&self, settings: &Settings) -> Report {
-        let milliseconds = |length: Duration| (length.as_secs_f64() * 1e4).round() / 10.0;
-        Report::new("failover", settings, &self.tally, self.wall)
-            .with("outage_ms", self.length.map(milliseconds))
-            .with("written_before", self.written_before)
-            .with("failed_after", self.failed_after)
     }
 }
 
@@ -218,7 +151,10 @@ mod tests {
             probe(90, 120, None),
             probe(80, 130, None),
         ];
-        let outage = outage(killed, &probes, Duration::from_secs(1));
+        let mut outage = Outage::default();
+        for probe in &probes {
+            outage.count(probe, Some(killed));
+        }
         assert_eq!(outage.length, Some(Duration::from_millis(120)));
         assert_eq!(outage.written_before, 1);
         assert_eq!(outage.failed_after, 1);
@@ -227,9 +163,9 @@ mod tests {
     #[test]
     fn whole_groups_and_init_are_not_killed() {
         for pid in [0, 1, u32::MAX] {
-            assert!(Plan::check(pid, Signal::Kill, 0, 10).is_err(), "{pid}");
+            assert!(check(pid, 10).is_err(), "{pid}");
         }
-        assert!(Plan::check(2, Signal::Kill, 0, 10).is_ok());
-        assert!(Plan::check(2, Signal::Kill, 0, 0).is_err());
+        assert!(check(2, 10).is_ok());
+        assert!(check(2, 0).is_err());
     }
 }

@@ -1,19 +1,24 @@
 //! The transactions that Kubernetes sends: change a key if it is still at the last known revision,
 //! otherwise read it.
 
+use crate::client::Channel;
 use bytes::Bytes;
 use quorate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::request_op::Request;
 use quorate::proto::etcdserverpb::response_op::Response;
 use quorate::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-
-use super::put::put_request;
+use tonic::Status;
 
 /// Put `key` if its modification revision is `seen` (0: if it does not exist), else get it.
 pub(super) fn put(key: Bytes, value: Bytes, seen: i64) -> TxnRequest {
-    let change = Request::RequestPut(put_request(key.clone(), value));
+    let change = Request::RequestPut(PutRequest {
+        key: key.clone(),
+        value,
+        ..PutRequest::default()
+    });
     guarded(key, seen, change)
 }
 
@@ -26,21 +31,19 @@ pub(super) fn delete(key: Bytes, seen: i64) -> TxnRequest {
     guarded(key, seen, change)
 }
 
-/// The modification revision that the key has after the transaction; 0 if it is gone.
-pub(super) fn seen_after(request: &TxnRequest, answer: &TxnResponse) -> i64 {
-    if answer.succeeded {
-        let change = request.success.first().and_then(|op| op.request.as_ref());
-        return match change {
-            Some(Request::RequestPut(_)) => {
-                answer.header.as_ref().map_or(0, |header| header.revision)
-            }
-            _ => 0,
-        };
-    }
-    match answer.responses.first().and_then(|op| op.response.as_ref()) {
-        Some(Response::ResponseRange(range)) => range.kvs.first().map_or(0, |kv| kv.mod_revision),
-        _ => 0,
-    }
+/// Sends a guarded transaction. Returns whether its compare failed, and the modification revision
+/// of the key afterwards; 0 if the key does not exist.
+pub(super) async fn send(
+    kv: &mut KvClient<Channel>,
+    request: TxnRequest,
+) -> Result<(bool, i64), Status> {
+    let txn = kv.txn(request).await?.into_inner();
+    let seen = match txn.responses.first().and_then(|op| op.response.as_ref()) {
+        Some(Response::ResponsePut(_)) => txn.header.map(|header| header.revision),
+        Some(Response::ResponseRange(range)) => range.kvs.first().map(|kv| kv.mod_revision),
+        _ => None,
+    };
+    Ok((!txn.succeeded, seen.unwrap_or(0)))
 }
 
 fn guarded(key: Bytes, seen: i64, change: Request) -> TxnRequest {

@@ -2,19 +2,17 @@
 //! single gets, lists with a limit, and open watches. Values have 1 to 4 KiB, and keys 300 bytes
 //! unless the user says otherwise.
 
-use super::{costed, guarded};
-use crate::bench::connections::Connections;
+use super::{guarded, measure, watch};
+use crate::bench::args::Mixed;
+use crate::bench::connections::{Client, Connections};
 use crate::bench::report::Report;
-use crate::bench::settings::Settings;
-use crate::bench::source::{Source, end_of, padded};
-use crate::bench::tally::Answer;
-use crate::bench::worker::{Worker, drive};
-use crate::client::Channel;
+use crate::bench::source::{padded, range_of};
+use crate::bench::tally::Response;
+use crate::bench::worker::Worker;
 use crate::exit::{Context, Exit, Failure};
 use bytes::Bytes;
-use quorate::proto::etcdserverpb::kv_client::KvClient;
-use quorate::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate::proto::etcdserverpb::{RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest};
+use futures_util::future::try_join_all;
+use quorate::proto::etcdserverpb::{RangeRequest, TxnRequest};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,8 +44,7 @@ const SHARES: [(Action, u64); 5] = [
 ];
 
 struct ApiServer {
-    kv: KvClient<Channel>,
-    source: Source,
+    client: Client,
     key_size: usize,
     limit: u32,
     /// The objects of all clients. A get may ask for any of them.
@@ -59,7 +56,7 @@ struct ApiServer {
 
 impl ApiServer {
     fn draw(&mut self) -> Action {
-        let mut roll = self.source.below(100);
+        let mut roll = self.client.source.below(100);
         for (action, share) in SHARES {
             if roll < share {
                 return action;
@@ -78,25 +75,21 @@ impl ApiServer {
         )
     }
 
-    fn value(&mut self) -> Bytes {
-        let size = 1024 + self.source.below(3 * 1024 + 1) as usize;
-        self.source.value_of(size)
+    /// Sends a range request. A read has no conflict, so this returns `false`.
+    async fn read(&mut self, request: RangeRequest) -> Result<bool, Status> {
+        self.client.kv.range(request).await.map(|_| false)
     }
 
-    async fn read(&mut self, request: RangeRequest) -> Result<Answer, Status> {
-        self.kv.range(request).await?;
-        Ok(Answer::Done)
+    /// Sends a guarded transaction, and returns whether its compare failed.
+    async fn write(&mut self, id: u64, request: TxnRequest) -> Result<bool, Status> {
+        let (conflict, seen) = guarded::send(&mut self.client.kv, request).await?;
+        self.seen.insert(id, seen);
+        Ok(conflict)
     }
 
-    async fn write(&mut self, id: u64, request: TxnRequest) -> Result<Answer, Status> {
-        let answer = self.kv.txn(request.clone()).await?.into_inner();
-        self.seen.insert(id, guarded::seen_after(&request, &answer));
-        let held = answer.succeeded;
-        Ok(if held { Answer::Done } else { Answer::Conflict })
-    }
-
-    async fn put(&mut self, id: u64, seen: i64) -> Result<Answer, Status> {
-        let request = guarded::put(self.key(id), self.value(), seen);
+    async fn put(&mut self, id: u64, seen: i64) -> Result<bool, Status> {
+        let size = 1024 + self.client.source.below(3 * 1024 + 1) as usize;
+        let request = guarded::put(self.key(id), self.client.source.value_of(size), seen);
         self.write(id, request).await
     }
 
@@ -110,129 +103,80 @@ impl ApiServer {
 }
 
 impl Worker for ApiServer {
-    async fn step(&mut self, _number: u64) -> Result<(usize, Answer), Status> {
+    async fn step(&mut self, _number: u64) -> Result<Response, Status> {
         let action = self.draw();
-        let id = self.own.start + self.source.below(self.own.end - self.own.start);
+        let id = self.own.start + self.client.source.below(self.own.end - self.own.start);
         let seen = self.seen.get(&id).copied().unwrap_or(0);
-        let answer = match action {
+        let conflict = match action {
             Action::Get => {
-                let any = self.source.below(self.objects);
-                let key = self.key(any);
-                self.read(RangeRequest {
-                    key,
+                let any = self.client.source.below(self.objects);
+                let get = RangeRequest {
+                    key: self.key(any),
                     ..RangeRequest::default()
-                })
-                .await
+                };
+                self.read(get).await?
             }
             Action::List => {
-                let resource = RESOURCES[self.source.below(RESOURCES.len() as u64) as usize];
-                self.read(list(resource, self.limit)).await
+                let resource = self.client.source.below(RESOURCES.len() as u64) as usize;
+                self.read(range_of(&prefix(resource), self.limit)).await?
             }
-            Action::Create => self.put(id, 0).await,
-            Action::Update => self.put(id, seen).await,
-            Action::Delete => {
-                let request = guarded::delete(self.key(id), seen);
-                self.write(id, request).await
-            }
+            Action::Create => self.put(id, 0).await?,
+            Action::Update => self.put(id, seen).await?,
+            Action::Delete => self.write(id, guarded::delete(self.key(id), seen)).await?,
         };
-        Ok((action as usize, answer?))
+        let kind = action as usize;
+        Ok(Response { kind, conflict })
     }
 }
 
-fn list(resource: &str, limit: u32) -> RangeRequest {
-    let prefix = format!("/registry/{resource}/");
-    RangeRequest {
-        range_end: end_of(&prefix),
-        key: prefix.into(),
-        limit: i64::from(limit),
-        ..RangeRequest::default()
-    }
+/// The key prefix of a resource. The numbers wrap around.
+fn prefix(resource: usize) -> String {
+    format!("/registry/{}/", RESOURCES[resource % RESOURCES.len()])
 }
 
 /// Runs the mix until the budget is spent.
-pub(in crate::bench) async fn mixed(
-    settings: &Settings,
-    objects: u64,
-    watches: usize,
-    limit: u32,
-) -> Result<Report, Failure> {
+pub(super) async fn run(mixed: &Mixed) -> Result<Report, Failure> {
+    let settings = &mixed.settings;
     let connections = Connections::open(settings).await?;
     let key_size = match settings.key_size {
         0 => USUAL_KEY_SIZE,
         size => size,
     };
-    let each = (objects / settings.clients as u64).max(1);
+    let each = (mixed.objects / settings.clients as u64).max(1);
     let objects = each * settings.clients as u64;
-    let mut creating = Vec::with_capacity(settings.clients);
-    for (client, source) in Source::many(settings, settings.clients)
-        .into_iter()
-        .enumerate()
-    {
-        let first = client as u64 * each;
-        let worker = ApiServer {
-            kv: connections.of(client).kv(),
-            source,
-            key_size,
-            limit,
-            objects,
-            own: first..first + each,
-            seen: BTreeMap::new(),
-        };
-        creating.push(tokio::spawn(worker.create_own()));
-    }
-    let what = "creating the objects";
-    let mut workers = Vec::with_capacity(creating.len());
-    for task in creating {
-        let created = task.await.context(Exit::Failed, what)?;
-        workers.push(created.context(Exit::Failed, what)?);
-    }
+    let clients = (0..).zip(connections.clients(settings));
+    let workers = clients.map(|(number, client)| ApiServer {
+        client,
+        key_size,
+        limit: mixed.limit,
+        objects,
+        own: number * each..(number + 1) * each,
+        seen: BTreeMap::new(),
+    });
+    let workers = try_join_all(workers.map(ApiServer::create_own)).await;
+    let workers = workers.context(Exit::Failed, "creating the objects")?;
     let events = Arc::new(AtomicU64::new(0));
-    let _watching = open_watches(&connections, watches, &events).await?;
-    costed(settings, async {
-        let (tally, wall) = drive(settings, KINDS, workers).await?;
-        let events_per_second = events.load(Ordering::Relaxed) as f64 / wall.as_secs_f64();
-        let mut report = Report::new("mixed", settings, &tally, wall);
-        report.value_size = "1024-4096".into();
-        Ok(report
-            .with("key_size", key_size)
-            .with("objects", objects)
-            .with("watches", watches)
-            .with("watch_events_per_second", events_per_second.round()))
-    })
-    .await
-}
-
-/// Opens the watches. They count events until the returned set is dropped.
-async fn open_watches(
-    connections: &Connections,
-    watches: usize,
-    events: &Arc<AtomicU64>,
-) -> Result<JoinSet<()>, Failure> {
-    let mut tasks = JoinSet::new();
-    for watch in 0..watches {
-        let prefix = format!("/registry/{}/", RESOURCES[watch % RESOURCES.len()]);
-        let create = WatchCreateRequest {
-            range_end: end_of(&prefix),
-            key: prefix.into(),
-            prev_kv: true,
-            ..WatchCreateRequest::default()
-        };
-        let request = WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
-        let requests = super::watch::held_open(vec![request]);
-        let answer = connections.of(watch).watch().watch(requests).await;
-        let mut stream = answer
-            .context(Exit::Failed, "opening a watch")?
-            .into_inner();
+    // The watches count events until this set is dropped.
+    let mut watching = JoinSet::new();
+    for number in 0..mixed.watches {
+        let mut create = watch::of_prefix(&prefix(number));
+        create.prev_kv = true;
+        let mut stream = watch::open(connections.of(number), create, 1).await?;
         let events = events.clone();
-        tasks.spawn(async move {
+        watching.spawn(async move {
             while let Ok(Some(message)) = stream.message().await {
                 events.fetch_add(message.events.len() as u64, Ordering::Relaxed);
             }
         });
     }
-    Ok(tasks)
+    let mut report = measure("mixed", settings, KINDS, workers).await?;
+    let events_per_second = events.load(Ordering::Relaxed) as f64 / report.seconds;
+    report.value_size = "1024-4096".into();
+    Ok(report
+        .with("key_size", key_size)
+        .with("objects", objects)
+        .with("watches", mixed.watches)
+        .with("watch_events_per_second", events_per_second.round()))
 }
 
 #[cfg(test)]

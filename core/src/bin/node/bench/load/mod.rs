@@ -1,120 +1,96 @@
-//! The loads, one file each. A load opens its connections, prepares its keys, runs its workers and
-//! returns a report.
+//! The loads. A load opens its connections, prepares its keys, runs its workers and returns a
+//! report.
 //!
-//! * `put`, `get`, `range`: single requests
+//! * `single`: puts, gets and ranges
 //! * `txn`: creates and updates, built from the transactions in `guarded`
 //! * `mixed`: the mix of a Kubernetes API server
 //! * `watch`: fan-out of events, with the `watch_board` that its writer and watchers share
 //! * `lease`: keep-alives
 //! * `failover`: the outage when a process is killed
 
-pub(super) mod failover;
-pub(super) mod get;
-pub(super) mod guarded;
-pub(super) mod lease;
-pub(super) mod mixed;
-pub(super) mod put;
-pub(super) mod range;
-pub(super) mod txn;
-pub(super) mod watch;
+mod failover;
+mod guarded;
+mod lease;
+mod mixed;
+mod single;
+mod txn;
+mod watch;
 mod watch_board;
 
 use super::args::Load;
 use super::report::Report;
 use super::servers::{Cost, Usage, reset_peaks};
 use super::settings::Settings;
+use super::source::range_of;
+use super::worker::{Worker, drive};
 use crate::exit::Failure;
-use range::Call;
+use quorate::proto::etcdserverpb::RangeRequest;
+use single::{Call, preload};
+use std::time::Instant;
 
-/// The consistency of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Consistency {
-    /// The answer includes every write that was acknowledged before the read began.
-    Linearizable,
-    /// The contacted node answers with what it has.
-    Serializable,
-}
+pub(super) use failover::OUTAGE_MS;
+pub(super) use watch::BYTES_PER_WATCHER;
 
-impl Consistency {
-    fn from_flag(serializable: bool) -> Self {
-        if serializable {
-            Self::Serializable
-        } else {
-            Self::Linearizable
-        }
-    }
-}
-
-/// Runs the load that the user named, and adds the usage of the servers.
-pub(super) async fn run(load: &Load, settings: &Settings) -> Result<Report, Failure> {
+/// Runs a load whose settings have passed [`Settings::check`].
+pub(super) async fn run(load: &Load) -> Result<Report, Failure> {
+    let settings = load.settings();
+    let repeat = async |name, call: Call| {
+        let workers = call.workers(settings).await?;
+        measure(name, settings, &["call"], workers).await
+    };
     match load {
-        Load::Put { keys, .. } => put::put(settings, *keys).await,
-        Load::Get {
-            serializable,
-            preload,
-            ..
-        } => {
-            put::preload(settings, *preload).await?;
-            get::get(settings, Consistency::from_flag(*serializable)).await
-        }
-        Load::Range {
-            serializable,
-            limit,
-            stream,
-            preload,
-            ..
-        } => {
-            put::preload(settings, *preload).await?;
-            let consistency = Consistency::from_flag(*serializable);
-            let call = if *stream { Call::Stream } else { Call::Single };
-            range::range(settings, consistency, *limit, call).await
-        }
-        Load::Txn { kind, contend, .. } => {
-            let sharing = if *contend {
-                txn::Sharing::Contended
-            } else {
-                txn::Sharing::Apart
+        Load::Put(put) => repeat("put", Call::Put(put.keys)).await,
+        Load::Get(get) => {
+            preload(settings, get.preload).await?;
+            let request = RangeRequest {
+                serializable: get.serializable,
+                ..RangeRequest::default()
             };
-            txn::txn(settings, *kind, sharing).await
+            let report = repeat("get", Call::Get(request)).await?;
+            Ok(report.with("serializable", get.serializable))
         }
-        Load::Mixed {
-            objects,
-            watches,
-            limit,
-            ..
-        } => mixed::mixed(settings, *objects, *watches, *limit).await,
-        Load::Watch {
-            watchers,
-            streams,
-            rate,
-            ..
-        } => {
-            let fan_out = watch::FanOut::check(*watchers, *streams, *rate)?;
-            watch::watch(settings, fan_out).await
+        Load::Range(range) => {
+            preload(settings, range.read.preload).await?;
+            let mut request = range_of(&settings.prefix, range.limit);
+            request.serializable = range.read.serializable;
+            let call = match range.stream {
+                true => Call::RangeStream(request),
+                false => Call::Range(request),
+            };
+            let report = repeat("range", call).await?.with("limit", range.limit);
+            Ok(report.with("serializable", range.read.serializable))
         }
-        Load::Lease { ttl, .. } => lease::lease(settings, *ttl).await,
-        Load::Failover {
-            kill_pid,
-            signal,
-            kill_after_ms,
-            probe_ms,
-            ..
-        } => {
-            let plan = failover::Plan::check(*kill_pid, *signal, *kill_after_ms, *probe_ms)?;
-            let outage = failover::failover(settings, &plan).await?;
-            Ok(outage.report(settings))
-        }
+        Load::Txn(txn) => txn::run(txn).await,
+        Load::Mixed(mixed) => mixed::run(mixed).await,
+        Load::Watch(watch) => watch::run(watch).await,
+        Load::Lease(lease) => lease::run(lease).await,
+        Load::Failover(failover) => failover::run(failover).await,
     }
+}
+
+/// Runs the workers of the load `name` until the budget is spent, and reports the result.
+async fn measure(
+    name: &'static str,
+    settings: &Settings,
+    kinds: &'static [&'static str],
+    workers: Vec<impl Worker>,
+) -> Result<Report, Failure> {
+    costed(settings, async {
+        let start = Instant::now();
+        let tally = drive(settings, kinds, workers).await?;
+        Ok(Report::new(name, settings, &tally, start.elapsed()))
+    })
+    .await
 }
 
 /// Runs the measured part of a load between two readings of the server processes.
-pub(super) async fn costed(
+async fn costed(
     settings: &Settings,
     measured: impl Future<Output = Result<Report, Failure>>,
 ) -> Result<Report, Failure> {
     reset_peaks(&settings.server_pids)?;
     let before = Usage::read_all(&settings.server_pids)?;
-    let start = std::time::Instant::now();
+    let start = Instant::now();
     let mut report = measured.await?;
     if !before.is_empty() {
         let after = Usage::read_all(&settings.server_pids)?;
