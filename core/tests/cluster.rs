@@ -764,7 +764,7 @@ async fn with_worker(directory: &Path) -> (Node, Node) {
 async fn a_worker_that_claims_an_old_version_holds_no_command_back() {
     let directory = tempfile::tempdir().unwrap();
     let (voter, worker) = with_worker(directory.path()).await;
-    let view = voter.replica().peers().tls().view();
+    let view = voter.replica().peers().shared_view();
     let row = || view.get().members[&worker.identity().node].clone();
     let old = Description {
         peer_addresses: row().peer_addresses,
@@ -786,7 +786,7 @@ async fn a_worker_is_not_asked_whether_the_cluster_went_on_without_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let (voter, worker) = with_worker(directory.path()).await;
     for (asked, is_believed) in [(&voter, true), (&worker, false)] {
-        let mut view = MemberView::clone(&voter.replica().peers().tls().view().get());
+        let mut view = MemberView::clone(&voter.replica().peers().view());
         // Both name a later epoch than this one.
         view.epoch = Epoch(0);
         view.members.retain(|id, _| *id == asked.identity().node);

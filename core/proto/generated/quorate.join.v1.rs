@@ -133,9 +133,18 @@ pub struct Description {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Described {}
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct KnownAddresses {
+pub struct ProbeRequest {
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<NodeAddresses>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProbeResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeAddresses>,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeAddresses {
@@ -257,6 +266,7 @@ pub mod join_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -381,6 +391,7 @@ pub mod join_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with JoinServer.
@@ -605,6 +616,7 @@ pub mod membership_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -865,10 +877,10 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("quorate.join.v1.Membership", "Describe"));
             self.inner.unary(req, path, codec).await
         }
-        pub async fn exchange_addresses(
+        pub async fn probe(
             &mut self,
-            request: impl tonic::IntoRequest<super::KnownAddresses>,
-        ) -> std::result::Result<tonic::Response<super::KnownAddresses>, tonic::Status> {
+            request: impl tonic::IntoRequest<super::ProbeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProbeResponse>, tonic::Status> {
             self.inner
                 .ready()
                 .await
@@ -879,13 +891,11 @@ pub mod membership_client {
                 })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/quorate.join.v1.Membership/ExchangeAddresses",
+                "/quorate.join.v1.Membership/Probe",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("quorate.join.v1.Membership", "ExchangeAddresses"),
-                );
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Probe"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -898,6 +908,7 @@ pub mod membership_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MembershipServer.
@@ -946,10 +957,10 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::Description>,
         ) -> std::result::Result<tonic::Response<super::Described>, tonic::Status>;
-        async fn exchange_addresses(
+        async fn probe(
             &self,
-            request: tonic::Request<super::KnownAddresses>,
-        ) -> std::result::Result<tonic::Response<super::KnownAddresses>, tonic::Status>;
+            request: tonic::Request<super::ProbeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProbeResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct MembershipServer<T> {
@@ -1389,25 +1400,23 @@ pub mod membership_server {
                     };
                     Box::pin(fut)
                 }
-                "/quorate.join.v1.Membership/ExchangeAddresses" => {
+                "/quorate.join.v1.Membership/Probe" => {
                     #[allow(non_camel_case_types)]
-                    struct ExchangeAddressesSvc<T: Membership>(pub Arc<T>);
-                    impl<
-                        T: Membership,
-                    > tonic::server::UnaryService<super::KnownAddresses>
-                    for ExchangeAddressesSvc<T> {
-                        type Response = super::KnownAddresses;
+                    struct ProbeSvc<T: Membership>(pub Arc<T>);
+                    impl<T: Membership> tonic::server::UnaryService<super::ProbeRequest>
+                    for ProbeSvc<T> {
+                        type Response = super::ProbeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::KnownAddresses>,
+                            request: tonic::Request<super::ProbeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Membership>::exchange_addresses(&inner, request).await
+                                <T as Membership>::probe(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -1418,7 +1427,7 @@ pub mod membership_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = ExchangeAddressesSvc(inner);
+                        let method = ProbeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

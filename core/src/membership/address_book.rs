@@ -16,7 +16,7 @@ const MOST_LEARNED: usize = 4;
 /// The longest address in bytes. A longer one is a mistake.
 const LONGEST: usize = 255;
 
-/// Learned addresses, by node, and those that the operator gave. Clones share them.
+/// Learned addresses, by node, and those that the operator gave. Clones share the addresses.
 #[derive(Clone, Debug, Default)]
 pub struct AddressBook {
     learned: Arc<Mutex<BTreeMap<NodeId, Vec<String>>>>,
@@ -25,7 +25,7 @@ pub struct AddressBook {
 }
 
 impl AddressBook {
-    /// A book with addresses that an operator gave.
+    /// Creates a book with the addresses that the operator gave.
     #[must_use]
     pub fn new(given: &[String]) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl AddressBook {
         self.learned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps new addresses of `node`, the last one first, and drops the oldest.
+    /// Puts new addresses of `node` before the known ones, and drops the oldest.
     pub fn learn(&self, node: NodeId, addresses: &[String]) {
         let mut learned = self.learned();
         let known = learned.entry(node).or_default();
@@ -51,12 +51,12 @@ impl AddressBook {
         known.truncate(MOST_LEARNED);
     }
 
-    /// Keeps only what was learned of nodes that are `wanted`.
+    /// Drops the learned addresses of all nodes that are not `wanted`.
     pub fn retain(&self, wanted: impl Fn(NodeId) -> bool) {
         self.learned().retain(|node, _| wanted(*node));
     }
 
-    /// Addresses learned of `node`, the last one first.
+    /// The learned addresses of `node`, the newest first.
     #[must_use]
     pub fn learned_of(&self, node: NodeId) -> Vec<String> {
         self.learned().get(&node).cloned().unwrap_or_default()

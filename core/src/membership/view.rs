@@ -12,6 +12,7 @@ use prost::Message;
 use rustls::pki_types::CertificateDer;
 
 use super::address_book::AddressBook;
+use super::role::Role;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::proto::{join, store};
 use crate::runtime::watch;
@@ -60,6 +61,17 @@ impl MemberView {
         let voter = i32::from(store::Role::Voter);
         let voters = self.members.values().filter(|row| row.role == voter);
         voters.map(|row| NodeId(row.id)).collect()
+    }
+
+    /// The members besides `me` that hold data: the leader first, then voters, then standbys.
+    #[must_use]
+    pub fn holders(&self, me: NodeId) -> Vec<NodeId> {
+        let ranked = self.members.iter().filter_map(|(&node, row)| {
+            let role = Role::from_stored(row.role).filter(|role| role.holds_data())?;
+            (node != me).then_some((self.leader != Some(node), role, node))
+        });
+        let ranked: BTreeSet<_> = ranked.collect();
+        ranked.into_iter().map(|(_, _, node)| node).collect()
     }
 
     /// The view of a joiner, which knows only the cluster and its CAs.

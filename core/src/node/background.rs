@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::directory::node_record::RecordFile;
-use super::discovery::announcer::Announcer;
 use super::discovery::known_members::KnownMembers;
-use super::discovery::leader_watch::LeaderWatch;
+use super::discovery::{announcer, leader_watch};
 use super::guards::quota_guard::QuotaGuard;
 use super::guards::space_guard::SpaceGuard;
 use super::handle::NodeHandle;
@@ -51,19 +50,9 @@ pub(super) fn start(node: &NodeHandle) -> Vec<Task<()>> {
     let leases = Arc::clone(&node.leases);
     let certificates = Arc::clone(&node.certificates);
     let role = Arc::clone(&node.role);
-    let leader_watch = LeaderWatch::new(
-        replica(),
-        members(),
-        Arc::clone(&node.status),
-        Arc::clone(&node.search),
-    );
-    let announcer = Announcer {
-        replica: replica(),
-        members: members(),
-        changes: Arc::clone(&node.changes),
-        certificates: Arc::clone(&node.certificates),
-        search: Arc::clone(&node.search),
-    };
+    let context = || Arc::clone(&node.context);
+    let changes = Arc::clone(&node.changes);
+    let announcer = announcer::run(context(), changes, Arc::clone(&node.certificates));
     let view_watch = ViewWatch {
         replica: replica(),
         members: members(),
@@ -89,8 +78,8 @@ pub(super) fn start(node: &NodeHandle) -> Vec<Task<()>> {
         runtime::spawn(sweeper.run()),
         runtime::spawn(async move { certificates.run().await }),
         runtime::spawn(async move { role.run().await }),
-        runtime::spawn(leader_watch.run()),
-        runtime::spawn(announcer.run()),
+        runtime::spawn(leader_watch::run(context(), Arc::clone(&node.status))),
+        runtime::spawn(announcer),
         runtime::spawn(view_watch.run()),
         runtime::spawn(role_controller.run()),
         runtime::spawn(async move { leases.run().await }),
@@ -138,7 +127,7 @@ struct ViewWatch {
 
 impl ViewWatch {
     async fn run(self) {
-        let mut views = self.members.shared().subscribe();
+        let mut views = self.replica.peers().shared_view().subscribe();
         let mut voted = self.members.votes();
         let mut were_spares = BTreeSet::new();
         while views.changed().await.is_ok() {

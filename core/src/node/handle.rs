@@ -9,8 +9,7 @@ use super::config::NodeConfig;
 use super::context::NodeContext;
 use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
-use super::discovery::leader_call::LeaderCall;
-use super::discovery::leader_search::{LeaderHint, LeaderSearch};
+use super::discovery::leader::Leader;
 use super::members::admission::{Admission, Invitation, InviteError};
 use super::members::certificates::Certificates;
 use super::members::member_changes::MemberChanges;
@@ -25,16 +24,13 @@ use crate::membership::{self, MemberView, SharedView};
 use crate::proto::admin::{Done, RemoveNodeRequest};
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
-use crate::runtime::BoxFuture;
-use crate::runtime::watch;
+use crate::runtime::{BoxFuture, watch};
 use crate::storage::data_dir::{Directory, NodeRecord};
 use crate::tls::Authority;
 
-/// A running node for its process and for its services.
+/// The handle by which a process and its services use a running node.
 pub struct NodeHandle {
     pub(super) context: Arc<NodeContext>,
-    pub(super) search: Arc<LeaderSearch>,
-    pub(super) leader: Arc<LeaderCall>,
     pub(super) signing_key: Arc<SigningKey>,
     pub(super) role: Arc<RoleTransition>,
     pub(super) leases: Arc<LeaseKeeper>,
@@ -57,65 +53,32 @@ impl NodeHandle {
     ) -> Self {
         let files = IdentityFiles::new(directory.shared_disk(), directory.path());
         let members = Arc::new(KnownMembers::new(Arc::clone(&replica), files.clone()));
+        let record = Arc::new(RecordFile::new(directory, record));
+        let leader = Leader::new(replica.clone(), record.clone(), &config.advertise_peer);
+        let leader = Arc::new(leader);
+        let leases = Arc::new(LeaseKeeper::new(replica.clone(), leader.clone()));
+        let role = RoleTransition::new(replica.clone(), record.clone(), members.clone());
+        let role = Arc::new(role);
+        let clocks = Arc::new(MemberClocks::new(replica.clone(), members.clone()));
         let context = Arc::new(NodeContext {
             config,
-            record: Arc::new(RecordFile::new(directory, record)),
+            record,
             replica,
             members,
+            leader,
         });
-        let shared = || Arc::clone(&context);
-        let hint = Arc::new(LeaderHint::new(
-            Arc::clone(&context.replica),
-            Arc::clone(&context.members),
-        ));
-        let search = LeaderSearch::new(
-            Arc::clone(&context.replica),
-            Arc::clone(&context.members),
-            Arc::clone(&hint),
-            context.config.advertise_peer.clone(),
-        );
-        let leader = Arc::new(LeaderCall::new(shared(), hint));
+        let node = || Arc::clone(&context);
         let signing_key = Arc::new(SigningKey::new(files.clone(), authority));
-        let role = Arc::new(RoleTransition::new(
-            Arc::clone(&context.replica),
-            Arc::clone(&context.record),
-            Arc::clone(&context.members),
-        ));
-        let status = Arc::new(StatusBoard::new(
-            shared(),
-            Arc::clone(&leader),
-            Arc::clone(&role),
-            Arc::clone(&signing_key),
-        ));
-        let certificates = Certificates::new(
-            Arc::clone(&context.replica),
-            Arc::clone(&context.members),
-            Arc::clone(&leader),
-            Arc::clone(&signing_key),
-            files,
-        );
-        let changes = MemberChanges::new(shared(), Arc::clone(&leader), Arc::clone(&status));
-        let clocks = Arc::new(MemberClocks::new(
-            Arc::clone(&context.replica),
-            Arc::clone(&context.members),
-        ));
-        let admission = Admission::new(
-            shared(),
-            Arc::clone(&leader),
-            Arc::clone(&signing_key),
-            Arc::clone(&status),
-            Arc::clone(&clocks),
-        );
+        let status = Arc::new(StatusBoard::new(node(), role.clone(), signing_key.clone()));
+        let admission = Admission::new(node(), signing_key.clone(), status.clone(), clocks.clone());
         Self {
-            leases: Arc::new(LeaseKeeper::new(Arc::clone(&context.replica))),
             has_leader: watch::channel(true).0,
-            certificates: Arc::new(certificates),
-            changes: Arc::new(changes),
+            certificates: Arc::new(Certificates::new(node(), signing_key.clone(), files)),
+            changes: Arc::new(MemberChanges::new(node(), status.clone())),
             admission: Arc::new(admission),
-            search: Arc::new(search),
+            leases,
             clocks,
             context,
-            leader,
             signing_key,
             role,
             status,
@@ -155,13 +118,13 @@ impl NodeHandle {
     /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.leader.leader()
+        self.context.leader.get()
     }
 
     /// The member view as it was last learned.
     #[must_use]
     pub fn view(&self) -> &SharedView {
-        self.context.members.shared()
+        self.replica().peers().shared_view()
     }
 
     /// The member view as the state has it now.
@@ -176,10 +139,10 @@ impl NodeHandle {
         self.status.latest()
     }
 
-    /// Makes a token and the join line for it.
+    /// Creates a token and its join line.
     ///
     /// # Errors
-    /// When the cluster does not take the token, or no line can be made of what is known.
+    /// When the cluster refuses the token, or no member has an address for the join line.
     pub fn invite(
         &self,
         invitation: Invitation,
@@ -190,16 +153,16 @@ impl NodeHandle {
     /// Removes a member, through the leader.
     ///
     /// # Errors
-    /// When there is no such member, it does not answer and is not to be forced out, or the cluster
-    /// would lose its quorum.
+    /// When the member does not exist, the member does not respond and the removal is not forced,
+    /// or the cluster would lose its quorum.
     pub fn remove(&self, request: RemoveNodeRequest) -> BoxFuture<'_, Result<Done, Status>> {
         Box::pin(self.changes.remove(request))
     }
 
-    /// Takes this node out of the cluster and returns when it is out.
+    /// Removes this node from the cluster and waits until the removal is complete.
     ///
     /// # Errors
-    /// When it is the only member, or the cluster is not done in time. Asked again, it goes on.
+    /// When this node is the only member, or the removal times out. A second call keeps waiting.
     pub fn leave(&self) -> BoxFuture<'_, Result<Done, Status>> {
         Box::pin(self.changes.leave())
     }

@@ -188,9 +188,9 @@ impl Node {
         let identity = origin.record.identity;
         let addresses = AddressBook::new(&config.find_members);
         let view = SharedView::with_addresses(origin.view, addresses);
-        let tls = NodeTls::new(origin.credentials, view)?;
+        let tls = NodeTls::new(origin.credentials, view.clone())?;
         let timing = config.timing.fit_for(measure_sync(&directory).await);
-        let peers = Arc::new(Peers::new(identity, tls, timing.election().1));
+        let peers = Arc::new(Peers::new(identity, view, tls, timing.election().1));
         let replica = Replica::new(directory.databases(), peers, timing);
         let elects_from = origin.record.elects_from;
         replica.rollback_check().set_elects_from(elects_from);
@@ -350,7 +350,7 @@ impl Node {
         let join = JoinServer::new(JoinService::new(Arc::clone(&self.handle.admission)))
             .max_decoding_message_size(JOIN_MESSAGE_BYTES);
         let access = Arc::new(AccessControl::new(
-            tls.view().clone(),
+            replica.peers().shared_view().clone(),
             Services::new().and(raft).and(membership),
             Services::new().and(join),
             self.api.clone(),

@@ -1,4 +1,4 @@
-//! The other nodes: their addresses, the channels to each, and whether they answer.
+//! The other nodes: the member view, the channels to each node, and whether each responds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +9,7 @@ use tonic::{Request, Status};
 
 use super::reachability::{Change, Reachability};
 use crate::ids::{Identity, NodeId};
+use crate::membership::{MemberView, SharedView};
 use crate::metrics::{Histogram, ROUND_TRIP_SECONDS};
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::peer::peer_client::PeerClient;
@@ -20,14 +21,15 @@ use crate::transport::{Channel, ChannelOptions, PEER_MESSAGE_BYTES, Windows};
 /// A client of a peer's service.
 pub type Client = PeerClient<Channel>;
 
-/// The nodes that this one talks to. Their addresses are those of the newest member view.
+/// The nodes that this node talks to. It owns the member view, which lists them.
 pub struct Peers {
     identity: Identity,
+    view: SharedView,
     options: ChannelOptions,
     tls: NodeTls,
     channels: Mutex<BTreeMap<(NodeId, Purpose), Channel>>,
     reachability: Mutex<BTreeMap<NodeId, Reachability>>,
-    /// How long heartbeats and their answers were on their way.
+    /// The round-trip times of heartbeats.
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
     /// When a leader was last heard from, in nanoseconds of the runtime's clock.
     heard_leader: AtomicU64,
@@ -42,7 +44,7 @@ enum Purpose {
     Forwarding(usize),
 }
 
-/// A call to a peer. Dropped without an outcome, it was given up.
+/// A call to a peer. A call that is dropped without an outcome counts as timed out.
 pub(super) struct Call {
     peers: Arc<Peers>,
     node: NodeId,
@@ -68,12 +70,13 @@ impl Drop for Call {
 }
 
 impl Peers {
-    /// Talks to others as the node `identity`. `timeout` bounds a dial and the silence on a
-    /// connection.
+    /// Talks to the members of `view` as the node `identity`. `tls` has to authorize by the same
+    /// view. `timeout` bounds a dial and the silence on a connection.
     #[must_use]
-    pub fn new(identity: Identity, tls: NodeTls, timeout: Duration) -> Self {
+    pub fn new(identity: Identity, view: SharedView, tls: NodeTls, timeout: Duration) -> Self {
         Self {
             identity,
+            view,
             options: ChannelOptions {
                 connect_timeout: timeout,
                 call_timeout: timeout * 4,
@@ -102,37 +105,35 @@ impl Peers {
         &self.tls
     }
 
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Purpose), Channel>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The newest member view.
+    #[must_use]
+    pub fn view(&self) -> Arc<MemberView> {
+        self.view.get()
     }
 
-    /// Closes the channels to nodes that are no members any more.
-    pub fn forget_removed(&self) {
-        let view = self.tls.view().get();
-        self.channels()
-            .retain(|(node, _), _| view.members.contains_key(node));
-        self.reachability()
-            .retain(|node, _| view.members.contains_key(node));
-        self.round_trips()
-            .retain(|node, _| view.members.contains_key(node));
+    /// The handle by which the member view is replaced or followed.
+    #[must_use]
+    pub fn shared_view(&self) -> &SharedView {
+        &self.view
     }
 
-    fn reachability(&self) -> MutexGuard<'_, BTreeMap<NodeId, Reachability>> {
-        self.reachability
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    /// Drops the channels, counters and learned addresses of removed members. Also drops the
+    /// learned addresses of members whose listed addresses have changed since `before`.
+    pub fn forget_outdated(&self, before: &MemberView) {
+        let members = &self.view().members;
+        lock(&self.channels).retain(|(node, _), _| members.contains_key(node));
+        lock(&self.reachability).retain(|node, _| members.contains_key(node));
+        lock(&self.round_trips).retain(|node, _| members.contains_key(node));
+        self.view.address_book().retain(|node| {
+            let rows = members.get(&node).zip(before.members.get(&node));
+            rows.is_some_and(|(new, old)| new.peer_addresses == old.peer_addresses)
+        });
     }
 
-    fn round_trips(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Histogram>>> {
-        self.round_trips
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Where the round trips of heartbeats to `node` are counted.
+    /// The histogram of the round-trip times of heartbeats to `node`.
     #[must_use]
     pub fn round_trips_to(&self, node: NodeId) -> Arc<Histogram> {
-        let mut round_trips = self.round_trips();
+        let mut round_trips = lock(&self.round_trips);
         let to = round_trips.entry(node);
         Arc::clone(to.or_insert_with(|| Arc::new(Histogram::new(ROUND_TRIP_SECONDS))))
     }
@@ -140,14 +141,12 @@ impl Peers {
     /// How many of Raft's calls to each node failed.
     #[must_use]
     pub fn failed_calls(&self) -> Vec<(NodeId, u64)> {
-        let reachability = self.reachability();
-        let failures = reachability
-            .iter()
-            .map(|(node, calls)| (*node, calls.failures));
+        let all = lock(&self.reachability);
+        let failures = all.iter().map(|(node, calls)| (*node, calls.failures));
         failures.collect()
     }
 
-    /// Begins a call whose outcome says whether `node` answers.
+    /// Begins a call whose outcome says whether `node` responds.
     pub(super) fn call(self: &Arc<Self>, node: NodeId) -> Call {
         Call {
             peers: Arc::clone(self),
@@ -157,41 +156,35 @@ impl Peers {
     }
 
     fn note_call(&self, node: NodeId, failure: Option<&str>) {
-        let timeout = self.options.call_timeout;
-        let noted = self.reachability().entry(node).or_default().note(
-            failure.is_none(),
-            runtime::now(),
-            timeout,
-        );
-        let Some(change) = noted else {
-            return;
-        };
-        let name = self.name(node);
+        let (now, timeout) = (runtime::now(), self.options.call_timeout);
+        let mut all = lock(&self.reachability);
+        let calls = all.entry(node).or_default();
+        let change = calls.note(failure.is_none(), now, timeout);
+        drop(all);
+        let Some(change) = change else { return };
+        let (name, reason) = (self.name(node), failure.unwrap_or_default());
         match change {
-            Change::Lost => {
-                let reason = failure.unwrap_or_default();
-                tracing::warn!(%node, "{name} does not answer: {reason}");
-            }
+            Change::Lost => tracing::warn!(%node, "{name} does not answer: {reason}"),
             Change::Back => tracing::info!(%node, "{name} answers again"),
         }
     }
 
-    /// The name of a member, as [`MemberView::name`](crate::membership::MemberView::name) gives it.
+    /// The name of a member, as [`MemberView::name`] gives it.
     #[must_use]
     pub fn name(&self, node: NodeId) -> String {
-        self.tls.view().get().name(node)
+        self.view().name(node)
     }
 
-    /// Dials anew from now on, so that the others see this node's new certificate. Calls in
-    /// progress end where they began.
+    /// Drops all channels, so that new connections present this node's new certificate. Calls in
+    /// progress finish on their old connections.
     pub fn redial(&self) {
-        self.channels().clear();
+        lock(&self.channels).clear();
     }
 
     /// All other members that are known.
     #[must_use]
     pub fn others(&self) -> Vec<NodeId> {
-        let view = self.tls.view().get();
+        let view = self.view();
         let members = view.members.keys().copied();
         members.filter(|node| *node != self.identity.node).collect()
     }
@@ -204,11 +197,10 @@ impl Peers {
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
     }
 
-    /// Asks a node how it is. None when it does not answer in time.
-    pub async fn report(&self, node: NodeId, limit: Duration) -> Option<ReportResponse> {
+    /// Asks a node for its report. `None` if it does not respond within `timeout`.
+    pub async fn report(&self, node: NodeId, timeout: Duration) -> Option<ReportResponse> {
         let route = Some(self.identity.route(node));
-        let mut request = Request::new(ReportRequest { route });
-        request.set_timeout(limit);
+        let request = with_timeout(ReportRequest { route }, timeout);
         let report = self.client(node).report(request).await;
         Some(report.ok()?.into_inner())
     }
@@ -254,9 +246,20 @@ impl Peers {
                 }
             }
         };
-        self.channels()
+        lock(&self.channels)
             .entry((node, purpose))
             .or_insert_with(open)
             .clone()
     }
+}
+
+/// Wraps `message` in a request that fails after `timeout`.
+pub fn with_timeout<T>(message: T, timeout: Duration) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(timeout);
+    request
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -435,7 +435,7 @@ impl Replica {
     /// so their feature level does not count.
     fn is_understood(&self, command: &store::Command) -> bool {
         command.feature_level <= 1 || {
-            let view = self.peers.tls().view().get();
+            let view = self.peers.view();
             let mut members = view.members.values().filter(|member| !member.spare_only);
             members.all(|member| member.feature_level >= command.feature_level)
         }

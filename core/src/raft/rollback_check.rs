@@ -125,7 +125,7 @@ impl RollbackCheck {
             remembered.insert(me, held);
             // The view is read after the responses, because the leader may have sent a newer one
             // meanwhile.
-            let view = self.peers.tls().view().get();
+            let view = self.peers.view();
             let voters = self.voters(&view);
             let times = (began, runtime::now());
             let verdict = {

@@ -253,7 +253,7 @@ impl peer_server::Peer for PeerService {
         request: Request<Streaming<peer::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let sender = sender(&request)?;
-        let view = self.replica.peers().tls().view().clone();
+        let view = self.replica.peers().shared_view().clone();
         let at_first = view.get();
         let service = self.clone();
         let responses = try_unfold(request.into_inner(), move |mut appends| {

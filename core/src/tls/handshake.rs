@@ -166,12 +166,6 @@ impl NodeTls {
         self.configurations().credentials.key().clone()
     }
 
-    /// The member view that authorizes others.
-    #[must_use]
-    pub fn view(&self) -> &SharedView {
-        &self.view
-    }
-
     /// Dials `node` at the addresses that the member view has at that moment.
     #[must_use]
     pub fn dial(&self, node: NodeId) -> NodeDial {

@@ -17,7 +17,7 @@ use quorate::proto::admin::{ClientCertificateRequest, RemoveNodeRequest, StatusR
 use quorate::proto::etcdserverpb::RangeRequest;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::join::{
-    Description, KnownAddresses, NodeAddresses, RelayedSubmit, RenewRequest, RoleWanted,
+    Description, NodeAddresses, ProbeRequest, RelayedSubmit, RenewRequest, RoleWanted,
     SignerHandOver,
 };
 use quorate::proto::peer::{ProposeRequest, ReadIndexRequest, RecallRequest, ReportRequest};
@@ -72,7 +72,7 @@ enum Call {
     IssueClientCertificate,
     Status,
     Describe,
-    ExchangeAddresses,
+    Probe,
     Renew,
     Relay,
     /// A range of the etcd API.
@@ -98,7 +98,7 @@ impl Call {
         Self::IssueClientCertificate,
         Self::Status,
         Self::Describe,
-        Self::ExchangeAddresses,
+        Self::Probe,
         Self::Renew,
         Self::Relay,
         Self::Read,
@@ -118,7 +118,7 @@ impl Call {
                     | Self::Report
                     | Self::Status
                     | Self::Describe
-                    | Self::ExchangeAddresses
+                    | Self::Probe
                     | Self::Renew
                     | Self::Relay
             ),
@@ -211,7 +211,7 @@ async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Re
             raft.report(ReportRequest { route }).await.map(drop)
         }
         Call::Show => {
-            let view = lies.view(peers.tls().view().get().to_message());
+            let view = lies.view(peers.view().to_message());
             members.show(view).await.map(drop)
         }
         Call::Remove => {
@@ -224,7 +224,7 @@ async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Re
             members.remove(request).await.map(drop)
         }
         Call::HandOverSigner => {
-            let view = peers.tls().view().get();
+            let view = peers.view();
             let certificate = view.trusted.first().map(|ca| ca.to_vec());
             let offer = SignerHandOver {
                 seed: lies.bytes(40).into(),
@@ -251,8 +251,8 @@ async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Re
             };
             members.describe(description).await.map(drop)
         }
-        Call::ExchangeAddresses => {
-            let view = peers.tls().view().get();
+        Call::Probe => {
+            let view = peers.view();
             let others = view.members.keys().map(|node| node.0);
             let nodes = others
                 .chain([own, lies.number()])
@@ -261,10 +261,7 @@ async fn tell(peers: &Arc<Peers>, to: NodeId, call: Call, lies: &mut Lies) -> Re
                     peer_addresses: addresses(lies),
                 });
             let nodes = nodes.collect();
-            members
-                .exchange_addresses(KnownAddresses { nodes })
-                .await
-                .map(drop)
+            members.probe(ProbeRequest { nodes }).await.map(drop)
         }
         Call::Renew => {
             let csr = lies.bytes(300).into();
@@ -316,8 +313,8 @@ pub(super) fn speak_as(
         epoch: shown.epoch,
         node: shown.node,
     };
-    let tls = NodeTls::new(credentials, view)?;
-    Ok(Arc::new(Peers::new(identity, tls, TIMEOUT / 2)))
+    let tls = NodeTls::new(credentials, view.clone())?;
+    Ok(Arc::new(Peers::new(identity, view, tls, TIMEOUT / 2)))
 }
 
 /// Joins a cluster, and returns a way to speak to its members. No node is started.
@@ -336,6 +333,6 @@ pub(crate) async fn join_to_lie(
 
 /// Speaks as a node that runs, with its key and certificate.
 pub(crate) fn stolen(node: &Peers) -> Arc<Peers> {
-    let (identity, tls) = (node.identity(), node.tls().clone());
-    Arc::new(Peers::new(identity, tls, TIMEOUT / 2))
+    let (view, tls) = (node.shared_view().clone(), node.tls().clone());
+    Arc::new(Peers::new(node.identity(), view, tls, TIMEOUT / 2))
 }

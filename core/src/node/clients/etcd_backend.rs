@@ -215,7 +215,7 @@ impl Backend for EtcdBackend {
         if let Some(jwt) = &self.jwt {
             return jwt.owner(token, runtime::wall());
         }
-        let view = self.replica.peers().tls().view().get();
+        let view = self.replica.peers().view();
         self.tokens.owner(&view, token)
     }
 

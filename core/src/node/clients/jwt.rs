@@ -1,7 +1,7 @@
 //! JSON Web Tokens (RFC 7519) in place of this cluster's own tokens, as etcd's `--auth-token jwt`.
 //!
-//! Whoever has the private key can sign tokens: another program, or the nodes when a user shows a
-//! password. A node with the public key alone verifies them and issues none.
+//! Any holder of the private key can sign tokens: another program, or a node that has checked a
+//! user's password. A node with only the public key verifies tokens and issues none.
 #![expect(
     clippy::disallowed_methods,
     reason = "ring takes random numbers for signatures from the system alone"
@@ -141,10 +141,10 @@ struct Header {
 #[derive(Serialize, Deserialize)]
 struct Claims {
     username: String,
-    /// The auth revision at which the password was right. Numbers of other programs may have a
-    /// point.
+    /// The auth revision at which the password was checked. Other programs may write it with a
+    /// decimal point.
     revision: f64,
-    /// Seconds since 1970, as the next.
+    /// Seconds since 1970, as is `not_before`.
     #[serde(rename = "exp", skip_serializing_if = "Option::is_none")]
     expires: Option<f64>,
     #[serde(rename = "nbf", skip_serializing_if = "Option::is_none")]
@@ -155,7 +155,7 @@ impl Jwt {
     /// Reads the keys of `method`, which are PEM files, or for `HS…` a secret in `private`.
     ///
     /// # Errors
-    /// Says what is wrong with the method or a key.
+    /// When the method is unknown, or a key is missing, malformed or of another method.
     pub fn new(
         method: &str,
         public: Option<&[u8]>,
@@ -195,7 +195,7 @@ impl Jwt {
         })
     }
 
-    /// Makes a token. `None` without a private key.
+    /// Creates a token. `None` without a private key.
     pub(crate) fn issue(&self, owner: &Caller, now: WallTime) -> Option<String> {
         let signer = self.signer.as_ref()?;
         let header = Header {
@@ -221,7 +221,7 @@ impl Jwt {
     pub(crate) fn owner(&self, token: &str, now: WallTime) -> Option<Caller> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
-        // Otherwise a signature by a public key could pass for one by a secret.
+        // The token must not choose the method: a forger could use the public key as a secret.
         if decoded::<Header>(header)?.alg != self.method {
             return None;
         }
@@ -239,7 +239,7 @@ impl Jwt {
         let now = now.millis() as f64 / 1_000.0;
         let has_begun = claims.not_before.is_none_or(|from| from <= now);
         let is_over = claims.expires.is_some_and(|expires| expires <= now);
-        // Elsewhere the revision 0 stands for a user whom a certificate proves.
+        // Revision 0 is reserved for a user whom a certificate authenticates.
         if !has_begun || is_over || claims.revision < 1.0 {
             return None;
         }
@@ -293,7 +293,7 @@ fn signer(algorithm: Algorithm, pem: &[u8]) -> Result<Signer, String> {
     }
 }
 
-/// Reads a public key, without its envelope.
+/// Reads a public key, and strips its `SubjectPublicKeyInfo` envelope.
 fn public_key(pem: &[u8]) -> Result<Vec<u8>, String> {
     let info = SubjectPublicKeyInfoDer::from_pem_slice(pem);
     let info = info.map_err(|error| format!("pub-key=: {error}"))?;
@@ -312,7 +312,7 @@ impl Signer {
         })
     }
 
-    /// A signature. `None` if the system gives no random numbers.
+    /// Signs `message`. `None` if the system gives no random numbers.
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         match self {

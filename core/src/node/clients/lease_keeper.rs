@@ -17,7 +17,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::etcd_error::EtcdError;
 use crate::ids::{LeaseId, NodeId};
-use crate::node::discovery::unseen_leader::UnseenLeader;
+use crate::node::discovery::leader::Leader;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use crate::proto::store::{LeaseCheckpoint, LeaseRevoke, LeaseTimeLeft, command::Body};
@@ -43,7 +43,7 @@ pub(crate) struct LeaseKeeper {
     /// Held exclusively while checkpoints are written, and shared by renewals that take a
     /// checkpoint back. The log thus has these commands in the order in which the clock saw them.
     checkpoints: RwLock<()>,
-    unseen_leader: UnseenLeader,
+    leader: Arc<Leader>,
 }
 
 /// A call to the leader. The node that the client has called has checked the client's rights.
@@ -82,12 +82,12 @@ impl Leading {
 impl LeaseKeeper {
     /// For the node of `replica`.
     #[must_use]
-    pub(crate) fn new(replica: Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: Arc<Replica>, leader: Arc<Leader>) -> Self {
         Self {
             replica,
             leading: Mutex::new(None),
             checkpoints: RwLock::new(()),
-            unseen_leader: UnseenLeader::default(),
+            leader,
         }
     }
 
@@ -166,7 +166,7 @@ impl LeaseKeeper {
         let renewing = async {
             let leader = tokio::select! {
                 biased;
-                leader = self.unseen_leader.found(&self.replica) => leader,
+                leader = self.leader.elected_during_stall() => leader,
                 renewed = as_usual => return renewed,
             };
             self.renew_at(leader, id).await

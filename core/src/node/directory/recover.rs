@@ -289,8 +289,8 @@ impl StoppedNode {
                 return Ok(self.ask_as_stranger().await);
             };
             let view = SharedView::new(self.view.clone());
-            let tls = NodeTls::new(credentials, view)?;
-            let peers = Peers::new(self.survivor.record.identity, tls, TIMEOUT);
+            let tls = NodeTls::new(credentials, view.clone())?;
+            let peers = Peers::new(self.survivor.record.identity, view, tls, TIMEOUT);
             let peers = &peers;
             let asked = peers.others().into_iter().map(|node| async move {
                 let report = peers.report(node, TIMEOUT).await?;

@@ -5,84 +5,65 @@ use std::sync::Arc;
 
 use tonic::Code;
 
-use super::known_members::KnownMembers;
-use super::leader_search::LeaderSearch;
+use crate::node::context::NodeContext;
 use crate::node::lasting_failure::LastingFailure;
 use crate::node::members::certificates::Certificates;
 use crate::node::members::member_changes::MemberChanges;
 use crate::proto::join::Description;
 use crate::proto::store::Member;
-use crate::raft::replica::Replica;
 use crate::runtime;
 
-/// Announces what this node is configured to be, until the member table says the same.
-pub(crate) struct Announcer {
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) members: Arc<KnownMembers>,
-    pub(crate) changes: Arc<MemberChanges>,
-    pub(crate) certificates: Arc<Certificates>,
-    pub(crate) search: Arc<LeaderSearch>,
-}
-
-impl Announcer {
-    pub(crate) async fn run(self) {
-        // The certificate names the hosts under which clients reach this node.
-        let mut certificate_is_old = false;
-        let mut failure = LastingFailure::default();
-        loop {
-            let view = self.members.view();
-            let Some(row) = view.members.get(&self.replica.peers().identity().node) else {
-                runtime::sleep(self.replica.timing().request_timeout()).await;
-                continue;
-            };
-            let failure_domain = self.changes.failure_domain();
-            let wanted = self.changes.description(failure_domain, row.leaving);
-            let is_announced = is_announced(&wanted, row);
-            if is_announced && !certificate_is_old || runtime::planted!("bug/address.not-announced")
-            {
-                return;
+/// Sends this node's configuration to the leader until the member table agrees with it.
+pub(crate) async fn run(
+    node: Arc<NodeContext>,
+    changes: Arc<MemberChanges>,
+    certificates: Arc<Certificates>,
+) {
+    let timing = node.replica.timing();
+    // The certificate names the hosts under which clients reach this node.
+    let (mut certificate_is_old, mut has_failed) = (false, false);
+    let mut failure = LastingFailure::default();
+    loop {
+        let view = node.members.view();
+        let Some(row) = view.members.get(&node.identity().node) else {
+            runtime::sleep(timing.request_timeout()).await;
+            continue;
+        };
+        let wanted = changes.description(changes.failure_domain(), row.leaving);
+        if runtime::planted!("bug/address.not-announced") {
+            return;
+        } else if !is_announced(&wanted, row) {
+            // The leader cannot reach a node that has moved, and the node may know an old leader.
+            if has_failed || wanted.peer_addresses != row.peer_addresses {
+                node.leader.search().await;
             }
-            if !is_announced {
-                let moved = wanted.client_addresses != row.client_addresses;
-                if wanted.peer_addresses != row.peer_addresses {
-                    // The leader cannot reach this node, and has to before it can lead it.
-                    self.search.exchange_addresses().await;
+            let moved = wanted.client_addresses != row.client_addresses;
+            let described = changes.describe(wanted).await;
+            has_failed = described.is_err();
+            match described {
+                Ok(()) => certificate_is_old |= moved,
+                // A retry with the same configuration would fail again.
+                Err(status) if status.code() == Code::InvalidArgument => {
+                    return tracing::warn!(
+                        status = status.message(),
+                        "the cluster does not take what this node says of itself"
+                    );
                 }
-                match self.changes.describe(wanted).await {
-                    Ok(()) => certificate_is_old |= moved,
-                    // Only another configuration of this node can change that.
-                    Err(status) if status.code() == Code::InvalidArgument => {
-                        return tracing::warn!(
-                            status = status.message(),
-                            "the cluster does not take what this node says of itself"
-                        );
-                    }
-                    Err(status) => {
-                        tracing::debug!(
-                            status = status.message(),
-                            "the member table could not be brought up to date; it is tried again"
-                        );
-                        self.search.ask_who_leads().await;
-                    }
-                }
+                Err(status) => tracing::debug!(status = status.message(), "an announcement failed"),
             }
-            if certificate_is_old {
-                match self.certificates.renew().await {
-                    Ok(()) => {
-                        certificate_is_old = false;
-                        if failure.ends() {
-                            tracing::info!("the certificate names the new addresses");
-                        }
-                    }
-                    Err(error) => {
-                        if failure.begins(&error) {
-                            tracing::warn!(error, "the certificate still names the old addresses");
-                        }
-                    }
-                }
-            }
-            runtime::sleep(self.replica.timing().heartbeat() * 10).await;
+        } else if !certificate_is_old {
+            return;
         }
+        if certificate_is_old {
+            let error = certificates.renew().await.err();
+            certificate_is_old = error.is_some();
+            if error.is_none() && failure.ends() {
+                tracing::info!("the certificate names the new addresses");
+            } else if let Some(error) = error.filter(|error| failure.begins(error)) {
+                tracing::warn!(error, "the certificate still names the old addresses");
+            }
+        }
+        runtime::sleep(timing.heartbeat() * 10).await;
     }
 }
 

@@ -1,22 +1,19 @@
 //! The member view of a running node: read from its state or received from the leader, and kept on
 //! disk for the next start.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use rustls::pki_types::CertificateDer;
 
 use crate::event::Event;
 use crate::ids::{Epoch, NodeId};
 use crate::join::identity_files::IdentityFiles;
-use crate::membership::{MemberView, Role, SharedView};
-use crate::proto::store::Member;
+use crate::membership::{MemberView, SaidOfLog};
+use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, WallTime};
 use crate::state::{Reader, Roster, StateError};
 
-/// Every member that this node knows.
+/// Keeps the member view of [`Peers`](crate::raft::peers::Peers) up to date.
 pub(crate) struct KnownMembers {
     replica: Arc<Replica>,
     files: IdentityFiles,
@@ -27,7 +24,7 @@ pub(crate) struct KnownMembers {
 impl KnownMembers {
     pub(crate) fn new(replica: Arc<Replica>, files: IdentityFiles) -> Self {
         // A member with an older view than the present one may have missed a change.
-        let changed_at = AtomicU64::new(replica.peers().tls().view().get().index.0);
+        let changed_at = AtomicU64::new(replica.peers().view().index.0);
         Self {
             replica,
             files,
@@ -35,25 +32,20 @@ impl KnownMembers {
         }
     }
 
-    /// The view that is shared with TLS and with all who dial.
-    pub(crate) fn shared(&self) -> &SharedView {
-        self.replica.peers().tls().view()
-    }
-
     /// The view as it was last learned.
     pub(crate) fn view(&self) -> Arc<MemberView> {
-        self.shared().get()
+        self.replica.peers().view()
     }
 
-    /// Reads the members from the state and returns the newest view. The last known one stands when
-    /// the state cannot be read, or has no members yet.
+    /// Reads the members from the state and returns the newest view. Returns the last known view if
+    /// the state cannot be read or has no members yet.
     pub(crate) fn newest_view(&self) -> Arc<MemberView> {
         let _ = self.learn();
         self.view()
     }
 
-    /// Log index of the last change of a member. A node with an older view should be shown this
-    /// one.
+    /// Log index of the last change of a member. A node with an older view needs this node's
+    /// view.
     pub(crate) fn changed_at(&self) -> u64 {
         self.changed_at.load(Ordering::Relaxed)
     }
@@ -66,18 +58,23 @@ impl KnownMembers {
 
     /// The other members that hold data: the leader first, then voters, then standbys.
     pub(crate) fn holders(&self) -> Vec<NodeId> {
-        let view = self.view();
-        let me = self.replica.peers().identity().node;
-        let mut holders: Vec<(bool, Role, NodeId)> = view
-            .members
-            .values()
-            .map(|row| (NodeId(row.id), Role::from_stored(row.role)))
-            .filter(|(node, _)| *node != me)
-            .filter_map(|(node, role)| Some((view.leader != Some(node), role?, node)))
-            .filter(|(_, role, _)| role.holds_data())
-            .collect();
-        holders.sort_unstable();
-        holders.into_iter().map(|(_, _, node)| node).collect()
+        self.view().holders(self.replica.peers().identity().node)
+    }
+
+    /// Sends the newest member view to a member that may not receive the log. Returns what the
+    /// member then reports of its own log.
+    ///
+    /// # Errors
+    /// When the member refuses the view or does not respond.
+    pub(crate) async fn show_view(&self, to: NodeId) -> Result<SaidOfLog, String> {
+        let view = self.newest_view();
+        let request = with_timeout(view.to_message(), self.replica.timing().request_timeout());
+        let response = self.replica.peers().membership(to).show(request).await;
+        let response = response.map_err(|status| status.message().to_owned())?;
+        Ok(SaidOfLog {
+            as_of: view.index.0,
+            holds_log: response.into_inner().holds_log,
+        })
     }
 
     /// Reads the cluster's tables. `None` before the cluster's first command is applied here.
@@ -92,7 +89,7 @@ impl KnownMembers {
         Ok(Some(roster).filter(|roster| roster.cluster.is_some()))
     }
 
-    /// As [`Self::read`], for callers that ask again anyway.
+    /// Calls [`Self::read`] and ignores an error, for callers that retry anyway.
     pub(crate) fn learn(&self) -> Option<WallTime> {
         self.read().unwrap_or_default()
     }
@@ -103,12 +100,9 @@ impl KnownMembers {
     /// # Errors
     /// When the state cannot be read.
     pub(crate) fn read(&self) -> Result<Option<WallTime>, StateError> {
-        let roster = self.roster().inspect_err(|error| {
-            self.replica
-                .problem()
-                .note_failed_read(error, runtime::now())
-        })?;
-        let Some(roster) = roster else {
+        let problem = self.replica.problem();
+        let note = |error: &StateError| problem.note_failed_read(error, runtime::now());
+        let Some(roster) = self.roster().inspect_err(note)? else {
             return Ok(None);
         };
         let clock = roster.clock;
@@ -120,32 +114,16 @@ impl KnownMembers {
 
     /// Uses `view` from now on if it is newer than the known one.
     pub(crate) fn take(&self, view: MemberView) {
-        let known = self.view();
-        let changed = !same_members(&view, &known);
-        let index = view.index.0;
-        if self.shared().offer(view) && changed {
+        let (peers, known) = (self.replica.peers(), self.view());
+        let (changed, index) = (!same_members(&view, &known), view.index.0);
+        if peers.shared_view().offer(view) && changed {
             self.observe_removed(Some(&known));
             self.changed_at.store(index, Ordering::Relaxed);
-            self.replica.peers().forget_removed();
-            self.forget_moved(&known);
+            peers.forget_outdated(&known);
             if let Err(error) = self.files.keep_view(&self.view()) {
                 tracing::warn!(%error, "the member view cannot be written to disk");
             }
         }
-    }
-
-    /// Drops learned addresses of removed members, and of those whose row was changed to a new
-    /// address since `before`.
-    fn forget_moved(&self, before: &MemberView) {
-        let view = self.view();
-        let address_of = |view: &MemberView, node| {
-            let row: Option<&Member> = view.members.get(&node);
-            row.map(|row| row.peer_addresses.clone())
-        };
-        self.shared().address_book().retain(|node| {
-            let now = address_of(&view, node);
-            now.is_some() && now == address_of(before, node)
-        });
     }
 
     /// Reports the removed members to the simulator, except those that `before` contained already.
@@ -166,11 +144,7 @@ pub(crate) fn view_of(
     leader: Option<NodeId>,
 ) -> Option<MemberView> {
     let cluster = roster.cluster?;
-    let trusted: Vec<_> = roster
-        .trusted
-        .iter()
-        .map(|der| CertificateDer::from(der.to_vec()))
-        .collect();
+    let trusted = roster.trusted.iter().map(|der| der.to_vec().into());
     let members = roster.members.into_iter();
     let tombstones = roster.tombstones.into_iter();
     Some(MemberView {
@@ -178,14 +152,11 @@ pub(crate) fn view_of(
         index: roster.applied,
         leader,
         members: members.map(|row| (NodeId(row.id), row)).collect(),
-        tombstones: tombstones
-            .map(|row| (NodeId(row.id), row))
-            .collect::<BTreeMap<_, _>>(),
+        tombstones: tombstones.map(|row| (NodeId(row.id), row)).collect(),
         // With a view that trusts no CA, the node could never receive a better one.
-        trusted: if trusted.is_empty() {
-            known.trusted.clone()
-        } else {
-            trusted
+        trusted: match roster.trusted.is_empty() {
+            true => known.trusted.clone(),
+            false => trusted.collect(),
         },
         cluster: known.cluster,
     })

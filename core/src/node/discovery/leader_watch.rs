@@ -2,151 +2,123 @@
 //! cluster went on without it.
 //!
 //! Members refuse a node that was removed or that belongs to an epoch before a recovery. So the
-//! node asks them as a stranger. It does not act on the answer, which any member could give, but
-//! `status` and the log say it.
+//! node asks them as a stranger. Any member could lie in the response, so the node only reports it
+//! in `status` and in the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::Value;
 
-use super::known_members::KnownMembers;
-use super::leader_search::LeaderSearch;
 use crate::ids::NodeId;
 use crate::join::driver::{Expulsion, expulsion};
 use crate::membership::MemberView;
+use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
-use crate::raft::replica::Replica;
 use crate::runtime;
 
-/// How often a node checks that its leader answers.
+/// How often a node checks that its leader responds.
 const ROUND: Duration = Duration::from_secs(10);
 
-/// After so many rounds in which the leader did not reach this node, the log says it.
+/// The node logs a warning after this many rounds in which the leader did not reach it. One round
+/// proves nothing: the node may have been away until a moment ago.
 const ROUNDS_UNREACHED: u32 = 2;
 
-/// Looks for the leader when none answers for long, and for a later epoch of the cluster.
-pub(crate) struct LeaderWatch {
-    replica: Arc<Replica>,
-    members: Arc<KnownMembers>,
-    status: Arc<StatusBoard>,
-    search: Arc<LeaderSearch>,
-    searching: bool,
-    /// For how many rounds the leader has answered this node and not reached it.
-    unreached: u32,
-    /// The message that this watch has added to `status`.
-    said: Option<String>,
-}
-
-impl LeaderWatch {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
-        members: Arc<KnownMembers>,
-        status: Arc<StatusBoard>,
-        search: Arc<LeaderSearch>,
-    ) -> Self {
-        Self {
-            replica,
-            members,
-            status,
-            search,
-            searching: false,
-            unreached: 0,
-            said: None,
-        }
-    }
-
-    pub(crate) async fn run(mut self) {
-        loop {
-            runtime::sleep(ROUND).await;
-            // The leader that Raft knows may long have ceased to answer this node.
-            if let Ok(status) = self.status.status().await {
-                if std::mem::take(&mut self.searching) {
-                    tracing::info!("the leader was found");
-                }
-                let me = self.replica.peers().identity().node;
-                self.note_reach(is_lost(&status.json, me));
-                self.look_for_split().await;
-            } else if self.members.view().members.len() > 1 {
-                self.look_for_leader().await;
+/// Checks the leader once a round, and searches for it while it does not respond.
+pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
+    let me = node.identity().node;
+    let (mut searching, mut unreached, mut reported) = (false, 0, None);
+    loop {
+        runtime::sleep(ROUND).await;
+        // Raft may name a leader that has long stopped responding to this node.
+        if let Ok(response) = status.status().await {
+            if std::mem::take(&mut searching) {
+                tracing::info!("the leader was found");
             }
-        }
-    }
-
-    /// Says when the leader answers this node and cannot reach it, and when that is over. A single
-    /// round proves nothing: this node may have been away until a moment ago.
-    fn note_reach(&mut self, is_lost: bool) {
-        if is_lost {
-            self.unreached = self.unreached.saturating_add(1);
-            if self.unreached == ROUNDS_UNREACHED {
-                let addresses = self.search.own_addresses();
+            unreached = count_unreached(&node, unreached, is_lost(&response.json, me));
+            // The leader asks its lost members whether one of them was recovered alone.
+            let names = status.lost();
+            let mut lost = MemberView::clone(&node.members.view());
+            lost.members.retain(|_, row| names.contains(&row.name));
+            if let Some(Expulsion::Recovered(epoch)) = expulsion(&lost, me).await {
+                let split = format!(
+                    "a lost member was recovered alone and is in epoch {epoch}, so there are two clusters with different data. Let clients \
+                     use only one of them. Stop the nodes of the other, move their data directories aside and join them anew"
+                );
+                report(&node, &mut reported, split);
+            } else if let Some(over) = reported.take_if(|_| lost.members.is_empty()) {
+                // A split lasts until the lost member is removed or comes back.
+                node.replica.problem().clear(&over);
+            }
+        } else if node.members.view().members.len() > 1 {
+            if !std::mem::replace(&mut searching, true) {
+                let places = places(&node);
                 tracing::warn!(
-                    "the leader answers this node but does not reach it at {addresses}. Is \
-                     --advertise-peer right, and does a firewall let the other members in?"
+                    "no leader answers; this node looks for {places}. If all of them have moved, start this \
+                     node with --find-members and their new addresses"
                 );
             }
-        } else if std::mem::take(&mut self.unreached) >= ROUNDS_UNREACHED {
-            tracing::info!("the leader reaches this node again");
-        }
-    }
-
-    async fn look_for_leader(&mut self) {
-        if !std::mem::replace(&mut self.searching, true) {
-            let places = self.search.describe();
-            tracing::warn!(
-                "no leader answers; this node looks for {places}. If all of them have moved, start this \
-                 node with --find-members and their new addresses"
-            );
-        }
-        self.search.exchange_addresses().await;
-        self.search.ask_who_leads().await;
-        self.search.show_members().await;
-        if let Some(expulsion) = self.ask(&self.members.view()).await {
-            self.say(Some(describe(expulsion)));
-        }
-    }
-
-    /// On the leader: asks the members that do not answer it whether one of them was recovered
-    /// alone. The old voters that are left may still have a quorum.
-    async fn look_for_split(&mut self) {
-        let lost = self.status.lost();
-        let mut view = MemberView::clone(&self.members.view());
-        view.members.retain(|_, row| lost.contains(&row.name));
-        match self.ask(&view).await {
-            Some(Expulsion::Recovered(epoch)) => self.say(Some(format!(
-                "a lost member was recovered alone and is in epoch {epoch}, so there are two clusters with different data. Let clients \
-                 use only one of them. Stop the nodes of the other, move their data directories aside and join them anew"
-            ))),
-            // A split lasts until the member is removed or comes back, whether it answers or not.
-            _ if !view.members.is_empty() => {}
-            _ => self.say(None),
-        }
-    }
-
-    async fn ask(&self, view: &MemberView) -> Option<Expulsion> {
-        expulsion(view, self.replica.peers().identity().node).await
-    }
-
-    fn say(&mut self, why: Option<String>) {
-        let problem = self.replica.problem();
-        let is_new = why != self.said;
-        if let Some(before) = self.said.as_ref().filter(|_| is_new) {
-            problem.clear(before);
-        }
-        if let Some(why) = &why {
-            if is_new {
-                tracing::error!("{why}");
-            }
-            // Raft clears it when it starts again.
-            if is_new || problem.reason().is_none() {
-                problem.set(Some(why.clone()));
+            node.leader.search().await;
+            show_view_to_voters(&node).await;
+            if let Some(expulsion) = expulsion(&node.members.view(), me).await {
+                report(&node, &mut reported, describe(expulsion));
             }
         }
-        self.said = why;
     }
 }
 
-/// Whether the leader's status has `node` as lost.
+/// Counts the consecutive `rounds` in which the leader responded to this node and could not reach
+/// it. Logs the beginning and the end of that condition.
+fn count_unreached(node: &NodeContext, rounds: u32, is_lost: bool) -> u32 {
+    if is_lost && rounds == ROUNDS_UNREACHED - 1 {
+        let addresses = node.config.advertise_peer.join(" or ");
+        tracing::warn!(
+            "the leader answers this node but does not reach it at {addresses}. Is \
+             --advertise-peer right, and does a firewall let the other members in?"
+        );
+    } else if !is_lost && rounds >= ROUNDS_UNREACHED {
+        tracing::info!("the leader reaches this node again");
+    }
+    if is_lost { rounds.saturating_add(1) } else { 0 }
+}
+
+/// Sends this node's member view to the other voters, if this node votes.
+///
+/// A voter that was away may know only voters that are gone. It does not vote before it has learned
+/// of the new ones ([`RollbackCheck`](crate::raft::rollback_check::RollbackCheck)).
+async fn show_view_to_voters(node: &NodeContext) {
+    let mut voters = node.members.newest_view().voters();
+    if voters.remove(&node.identity().node) {
+        join_all(voters.into_iter().map(|to| node.members.show_view(to))).await;
+    }
+}
+
+/// Shows `why` in `status` in place of the `reported` problem, and logs it if it is new.
+fn report(node: &NodeContext, reported: &mut Option<String>, why: String) {
+    let problem = node.replica.problem();
+    let is_new = reported.as_ref() != Some(&why);
+    if is_new {
+        tracing::error!("{why}");
+    }
+    // Raft clears the problem when it restarts.
+    if is_new || problem.reason().is_none() {
+        problem.set(Some(why.clone()));
+    }
+    *reported = Some(why);
+}
+
+/// The members that hold data and the addresses at which this node dials them, as text.
+fn places(node: &NodeContext) -> String {
+    let peers = node.replica.peers();
+    let places = node.members.holders().into_iter().map(|member| {
+        let addresses = peers.shared_view().addresses_of(member);
+        format!("{} at {}", peers.name(member), addresses.join(" or "))
+    });
+    places.collect::<Vec<_>>().join(", ")
+}
+
+/// Whether the leader's status lists `node` as lost.
 fn is_lost(status: &str, node: NodeId) -> bool {
     let status: Value = serde_json::from_str(status).unwrap_or_default();
     let id = node.to_string();

@@ -1,19 +1,22 @@
 //! Who the members are, where they are, and which of them leads.
 //!
+//! Normally the leader contacts every member. A node that has moved, has fallen behind or has a
+//! stalled disk may not hear of the leader that way. Such a node sends a *probe* to the members
+//! that hold data. Both sides tell the addresses that they know, and the response names a term and
+//! a leader.
+//!
 //! | file | what it holds |
 //! |---|---|
 //! | `known_members.rs` | the member view: read from the state or received, and kept on disk |
-//! | `leader_call.rs` | runs a decision here or at the leader |
-//! | `leader_search.rs` | finds leader and members after addresses have changed |
-//! | `leader_watch.rs` | notices that the cluster went on without this node |
-//! | `unseen_leader.rs` | finds the leader while this node's disk stalls |
+//! | `leader.rs` | the one source for who leads; sends probes and responds to them |
+//! | `leader_table.rs` | chooses between this node's leader and the leaders that probes found |
+//! | `addresses.rs` | the addresses that a probe carries, and which of them are believed |
+//! | `leader_watch.rs` | probes while no leader responds; notices a removal, a recovery or a split |
 //! | `announcer.rs` | brings this node's row of the member table up to date |
-//! | `leader_messages.rs` | on the leader: sends the member view and the signing key |
 
+mod addresses;
 pub(super) mod announcer;
 pub(super) mod known_members;
-pub(super) mod leader_call;
-pub(super) mod leader_messages;
-pub(super) mod leader_search;
+pub(super) mod leader;
+mod leader_table;
 pub(super) mod leader_watch;
-pub(super) mod unseen_leader;

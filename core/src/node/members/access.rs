@@ -56,7 +56,7 @@ const SPARE_CALLS: [&str; 7] = [
     "/quorate.join.v1.Membership/Renew",
     "/quorate.join.v1.Membership/Status",
     "/quorate.join.v1.Membership/Describe",
-    "/quorate.join.v1.Membership/ExchangeAddresses",
+    "/quorate.join.v1.Membership/Probe",
     RECALL,
     REPORT,
 ];

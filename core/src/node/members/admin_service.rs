@@ -47,7 +47,7 @@ impl Admin for AdminService {
         &self,
         request: Request<AddNodeRequest>,
     ) -> Result<Response<AddNodeReply>, Status> {
-        self.node.leader.refuse_as_spare()?;
+        self.node.context.refuse_as_spare()?;
         let asked = request.into_inner();
         let ttl = Duration::from_millis(asked.ttl_ms);
         if ttl.is_zero() || ttl > LONGEST_LIFE {
@@ -91,7 +91,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<ListTokensRequest>,
     ) -> Result<Response<ListTokensReply>, Status> {
-        self.node.leader.refuse_as_spare()?;
+        self.node.context.refuse_as_spare()?;
         let tokens = self.node.admission.tokens();
         let tokens = tokens.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(ListTokensReply {
@@ -143,7 +143,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<DisableAuthRequest>,
     ) -> Result<Response<Done>, Status> {
-        self.node.leader.refuse_as_spare()?;
+        self.node.context.refuse_as_spare()?;
         let disable = Body::AuthDisable(AuthDisable { by_operator: true });
         let disabled = self.node.replica().command(disable).await;
         disabled.map_err(|error| refusal(error.into()))?;
@@ -158,7 +158,7 @@ impl Admin for AdminService {
         &self,
         request: Request<RevokeTokenRequest>,
     ) -> Result<Response<Done>, Status> {
-        self.node.leader.refuse_as_spare()?;
+        self.node.context.refuse_as_spare()?;
         let typed = request.into_inner().id;
         let id = TokenId::parse(&typed).ok_or_else(|| {
             Status::invalid_argument(format!(

@@ -12,7 +12,7 @@ use crate::join::service::{Host, Known};
 use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_answer};
 use crate::membership::{Address, MemberView, addresses};
 use crate::node::context::NodeContext;
-use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::node::discovery::leader::Decider;
 use crate::proto::join::{Admitted, RelayedSubmit, RoleWanted, SubmitReply};
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, MemberAdmit, TokenAdd, TokenRevoke};
@@ -62,7 +62,6 @@ pub enum InviteError {
 /// Makes tokens and admits nodes.
 pub(crate) struct Admission {
     node: Arc<NodeContext>,
-    leader: Arc<LeaderCall>,
     signing_key: Arc<SigningKey>,
     status: Arc<StatusBoard>,
     /// The members' time, by which tokens expire.
@@ -72,14 +71,12 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) fn new(
         node: Arc<NodeContext>,
-        leader: Arc<LeaderCall>,
         signing_key: Arc<SigningKey>,
         status: Arc<StatusBoard>,
         clocks: Arc<MemberClocks>,
     ) -> Self {
         Self {
             node,
-            leader,
             signing_key,
             status,
             clocks,
@@ -275,10 +272,10 @@ impl Host for Admission {
     }
 
     async fn relay(&self, request: RelayedSubmit) -> Option<SubmitReply> {
-        let Ok(Decider::There(mut leader)) = self.leader.decider() else {
+        let Ok(Decider::There(mut leader)) = self.node.leader.decider() else {
             return None;
         };
-        let response = leader.relay(self.leader.in_time(request)).await;
+        let response = leader.relay(self.node.in_time(request)).await;
         response
             .inspect_err(|status| {
                 tracing::info!(status = status.message(), "a join could not be relayed");

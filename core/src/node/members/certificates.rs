@@ -10,11 +10,10 @@ use super::signing_key::SigningKey;
 use crate::ids::NodeId;
 use crate::join::bootstrap;
 use crate::join::identity_files::IdentityFiles;
-use crate::node::discovery::known_members::KnownMembers;
-use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::node::context::NodeContext;
+use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{ClientCertificate, ClientCertificateRequest};
 use crate::proto::join::RenewRequest;
-use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::tls::config::Credentials;
 use crate::tls::validity::AUTHORITY_LIFE;
@@ -25,25 +24,19 @@ const RENEWAL_ROUND: Duration = Duration::from_secs(600);
 
 /// Issues certificates here if the signing key is here, and otherwise at the leader.
 pub(crate) struct Certificates {
-    replica: Arc<Replica>,
-    members: Arc<KnownMembers>,
-    leader: Arc<LeaderCall>,
+    node: Arc<NodeContext>,
     signing_key: Arc<SigningKey>,
     files: IdentityFiles,
 }
 
 impl Certificates {
     pub(crate) fn new(
-        replica: Arc<Replica>,
-        members: Arc<KnownMembers>,
-        leader: Arc<LeaderCall>,
+        node: Arc<NodeContext>,
         signing_key: Arc<SigningKey>,
         files: IdentityFiles,
     ) -> Self {
         Self {
-            replica,
-            members,
-            leader,
+            node,
             signing_key,
             files,
         }
@@ -57,7 +50,7 @@ impl Certificates {
 
     /// Signs a new certificate for a member, for the key that it was admitted with and no other.
     pub(crate) fn issue_again(&self, node: NodeId, csr: &[u8]) -> Result<Vec<u8>, Status> {
-        let view = self.members.newest_view();
+        let view = self.node.members.newest_view();
         let key = request::check(csr, view.cluster, node)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let member = view.members.get(&node);
@@ -83,14 +76,14 @@ impl Certificates {
         &self,
         request: ClientCertificateRequest,
     ) -> Result<ClientCertificate, Status> {
-        self.leader.refuse_as_spare()?;
+        self.node.refuse_as_spare()?;
         if self.signing_key.get().is_some() {
             return self.issue_for_client_here(&request);
         }
-        match self.leader.decider()? {
+        match self.node.leader.decider()? {
             Decider::Here => self.issue_for_client_here(&request),
             Decider::There(mut leader) => {
-                let request = self.leader.in_time(request);
+                let request = self.node.in_time(request);
                 Ok(leader.issue_client_certificate(request).await?.into_inner())
             }
         }
@@ -121,7 +114,7 @@ impl Certificates {
         let certificate = authority.issue_client(name, key, bootstrap::serial(), validity);
         let certificate = certificate.map_err(|error| Status::internal(error.to_string()))?;
         tracing::info!(client = name, "a client's certificate was issued");
-        let view = self.members.view();
+        let view = self.node.members.view();
         let trusted = view.trusted.iter().map(|ca| ca.to_vec().into());
         Ok(ClientCertificate {
             certificate: certificate.to_vec().into(),
@@ -140,9 +133,9 @@ impl Certificates {
     /// Renews this node's certificate when a third of its life is left, or when this node was
     /// demoted and its certificate still lets it vote.
     pub(crate) async fn renew_if_due(&self) {
-        let tls = self.replica.peers().tls();
+        let tls = self.node.replica.peers().tls();
         let is_demoted =
-            tls.may_vote() && self.signing_key.get().is_none() && !self.members.votes();
+            tls.may_vote() && self.signing_key.get().is_none() && !self.node.members.votes();
         if (is_demoted || tls.validity().needs_renewal(runtime::wall()))
             && let Err(error) = self.renew().await
         {
@@ -156,13 +149,10 @@ impl Certificates {
     /// Gets a new certificate for the same key, with the addresses that the member table has now.
     /// Signed here if the key is here, and otherwise by the leader.
     pub(crate) async fn renew(&self) -> Result<(), String> {
-        let tls = self.replica.peers().tls();
+        let tls = self.node.replica.peers().tls();
         let kept = self.files.read().map_err(|error| error.to_string())?;
         let kept = kept.ok_or("the node's identity is not on its disk")?;
-        let (key, me) = (
-            kept.credentials.key().clone(),
-            self.replica.peers().identity(),
-        );
+        let (key, me) = (kept.credentials.key().clone(), self.node.identity());
         let csr = request::create(&key, me.cluster, me.node).map_err(|error| error.to_string())?;
         let certificate = match self.issue_again(me.node, &csr) {
             Ok(certificate) => certificate,
@@ -174,7 +164,7 @@ impl Certificates {
         if let Some(why) = validity.not_good_yet(runtime::wall()) {
             return Err(why);
         }
-        let view = self.members.view();
+        let view = self.node.members.view();
         let issuer = name::issuer_among(&certificate, &view.trusted);
         let issuer = issuer.ok_or("no trusted CA has signed the new certificate")?;
         let credentials = Credentials::new(key, certificate, issuer.clone())
@@ -183,16 +173,16 @@ impl Certificates {
             .keep_certificate(&credentials)
             .map_err(|error| error.to_string())?;
         tls.renew(credentials).map_err(|error| error.to_string())?;
-        self.replica.peers().redial();
+        self.node.replica.peers().redial();
         tracing::info!("the node's certificate was renewed");
         Ok(())
     }
 
     async fn ask_leader_to_renew(&self, csr: Vec<u8>) -> Result<Vec<u8>, String> {
-        let Ok(Decider::There(mut leader)) = self.leader.decider() else {
+        let Ok(Decider::There(mut leader)) = self.node.leader.decider() else {
             return Err("no other node leads".to_owned());
         };
-        let request = self.leader.in_time(RenewRequest { csr: csr.into() });
+        let request = self.node.in_time(RenewRequest { csr: csr.into() });
         let reply = leader.renew(request).await;
         let reply = reply.map_err(|status| status.message().to_owned())?;
         Ok(reply.into_inner().certificate.to_vec())

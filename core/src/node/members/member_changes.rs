@@ -12,7 +12,7 @@ use crate::ids::NodeId;
 use crate::membership::address::MOST_ADDRESSES;
 use crate::membership::{self, MemberView, Role, may_be_claimed};
 use crate::node::context::NodeContext;
-use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{Done, RemoveNodeRequest};
 use crate::proto::join::Description;
 use crate::proto::store::command::Body;
@@ -29,7 +29,6 @@ const LONGEST: usize = 255;
 /// Changes rows of the member table.
 pub(crate) struct MemberChanges {
     node: Arc<NodeContext>,
-    leader: Arc<LeaderCall>,
     status: Arc<StatusBoard>,
     /// This node's failure domain: the configured one, or the one that an operator has set since.
     failure_domain: Mutex<String>,
@@ -38,16 +37,11 @@ pub(crate) struct MemberChanges {
 }
 
 impl MemberChanges {
-    pub(crate) fn new(
-        node: Arc<NodeContext>,
-        leader: Arc<LeaderCall>,
-        status: Arc<StatusBoard>,
-    ) -> Self {
+    pub(crate) fn new(node: Arc<NodeContext>, status: Arc<StatusBoard>) -> Self {
         Self {
             failure_domain: Mutex::new(node.config.failure_domain.clone()),
             row_changes: tokio::sync::Mutex::new(()),
             node,
-            leader,
             status,
         }
     }
@@ -114,14 +108,9 @@ impl MemberChanges {
     pub(crate) async fn wait_until_removed(&self) {
         let me = self.node.identity().node;
         let removed = |view: &Arc<MemberView>| view.tombstones.contains_key(&me);
+        let mut views = self.node.replica.peers().shared_view().subscribe();
         // An error would mean that the view was dropped, but this node holds the view itself.
-        let _ = self
-            .node
-            .members
-            .shared()
-            .subscribe()
-            .wait_for(removed)
-            .await;
+        let _ = views.wait_for(removed).await;
     }
 
     /// Changes this node's row of the member table, through the leader.
@@ -129,13 +118,13 @@ impl MemberChanges {
     /// # Errors
     /// When no leader is known, or the leader rejects the description.
     pub(crate) async fn describe(&self, description: Description) -> Result<(), Status> {
-        match self.leader.decider()? {
+        match self.node.leader.decider()? {
             Decider::Here => {
                 let me = self.node.identity().node;
                 self.describe_here(me, description).await
             }
             Decider::There(mut leader) => {
-                let request = self.leader.in_time(description);
+                let request = self.node.in_time(description);
                 leader.describe(request).await.map(drop)
             }
         }
@@ -186,11 +175,11 @@ impl MemberChanges {
     /// When there is no such member, when the member does not respond and the removal is not
     /// forced, or when the cluster would lose its quorum.
     pub(crate) async fn remove(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
-        self.leader.refuse_as_spare()?;
-        match self.leader.decider()? {
+        self.node.refuse_as_spare()?;
+        match self.node.leader.decider()? {
             Decider::Here => self.remove_here(request).await,
             Decider::There(mut leader) => {
-                let mut request = self.leader.in_time(request);
+                let mut request = self.node.in_time(request);
                 let timeout = REMOVAL + self.node.replica.timing().request_timeout();
                 request.set_timeout(timeout);
                 Ok(leader.remove(request).await?.into_inner())

@@ -13,8 +13,8 @@ use crate::proto::admin::{
 };
 use crate::proto::join::membership_server::Membership;
 use crate::proto::join::{
-    Described, Description, KnownAddresses, MemberView, RelayedSubmit, RenewReply, RenewRequest,
-    SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
+    Described, Description, MemberView, ProbeRequest, ProbeResponse, RelayedSubmit, RenewReply,
+    RenewRequest, SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
 };
 use crate::raft::rpc_server::sender;
 use crate::runtime::{fails, fault_point};
@@ -138,13 +138,12 @@ impl Membership for MembershipService {
         Ok(Response::new(Described {}))
     }
 
-    async fn exchange_addresses(
+    async fn probe(
         &self,
-        request: Request<KnownAddresses>,
-    ) -> Result<Response<KnownAddresses>, Status> {
-        let from = sender(&request)?;
-        let known = self.node.search.answer(from, request.into_inner());
-        Ok(Response::new(known))
+        request: Request<ProbeRequest>,
+    ) -> Result<Response<ProbeResponse>, Status> {
+        let (from, leader) = (sender(&request)?, &self.node.context.leader);
+        Ok(Response::new(leader.respond(from, request.get_ref())))
     }
 
     async fn hand_over_signer(

@@ -23,8 +23,8 @@ use crate::membership::policy::Policy;
 use crate::membership::role::{MemberFacts, Role, Signer};
 use crate::membership::status::{NodeReport, Status};
 use crate::node::discovery::known_members::KnownMembers;
-use crate::node::discovery::leader_messages::LeaderMessages;
 use crate::proto::{peer, store};
+use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
 use crate::raft::types::{Metrics, StoredMembership, term_of};
 use crate::runtime::fault_point;
@@ -48,7 +48,6 @@ pub(crate) struct RoleController {
     signing_key: Arc<SigningKey>,
     /// Shows what the planner waits for.
     status: Arc<StatusBoard>,
-    messages: LeaderMessages,
     /// The members' time, which decides how long tombstones are kept.
     clocks: Arc<MemberClocks>,
     policy: Policy,
@@ -136,17 +135,11 @@ impl RoleController {
         clocks: Arc<MemberClocks>,
         policy: Policy,
     ) -> Self {
-        let messages = LeaderMessages {
-            replica: Arc::clone(&replica),
-            members: Arc::clone(&members),
-            signing_key: Arc::clone(&signing_key),
-        };
         Self {
             replica,
             members,
             signing_key,
             status,
-            messages,
             clocks,
             policy,
             watch: None,
@@ -442,7 +435,7 @@ impl RoleController {
                 holds_log: report.holds_log,
             };
             if node != here.node && uninformed && informed.is_none_or(|index| index < news_of) {
-                match self.messages.show_view(node).await {
+                match self.members.show_view(node).await {
                     Ok(said) => {
                         informed = Some(said.as_of);
                         said_of_log = said;
@@ -517,12 +510,12 @@ impl RoleController {
                     .map(drop)
                     .ok_or_else(|| format!("{} is not level with the log", by_name(members)(to)))
             }
-            Step::HandOverSigner { to } => self.messages.send_signing_key(to).await,
+            Step::HandOverSigner { to } => self.signing_key.hand_over(&self.replica, to).await,
             Step::Remove { nodes } => {
                 for node in nodes {
                     // Get the client before the removal, because members do not contact a removed
                     // node.
-                    let farewell = self.replica.peers().membership(node);
+                    let mut farewell = self.replica.peers().membership(node);
                     let now = self.clocks.now().await;
                     let remove = store::MemberRemove {
                         id: node.0,
@@ -534,7 +527,10 @@ impl RoleController {
                         .command(store::command::Body::MemberRemove(remove))
                         .await
                         .map_err(|error| error.to_string())?;
-                    self.messages.say_farewell(farewell).await;
+                    // The members reject the removed node whether or not this view reaches it.
+                    let view = self.members.newest_view().to_message();
+                    let timeout = self.replica.timing().heartbeat() * 4;
+                    drop(farewell.show(with_timeout(view, timeout)).await);
                 }
                 Ok(())
             }

@@ -76,7 +76,7 @@ impl RoleTransition {
 
     /// Applies the role that the member view gives this node, whenever the view changes.
     pub(crate) async fn run(&self) {
-        let mut views = self.members.shared().subscribe();
+        let mut views = self.replica.peers().shared_view().subscribe();
         let (mut failure, mut is_told) = (LastingFailure::default(), false);
         loop {
             if let Err(error) = self.apply_role(is_told).await {

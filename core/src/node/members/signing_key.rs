@@ -6,6 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::ids::NodeId;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::Signer;
+use crate::proto::join::SignerHandOver;
+use crate::raft::peers::with_timeout;
+use crate::raft::replica::Replica;
 use crate::tls::Authority;
 
 /// The signing key, in memory and on disk.
@@ -18,7 +21,7 @@ pub(crate) struct SigningKey {
 
 /// Marks the key as being sent. The guard is also dropped when the call is cancelled, so that a
 /// standby that did not respond gets no voter's certificate later.
-pub(crate) struct Sending<'a>(&'a AtomicU64);
+struct Sending<'a>(&'a AtomicU64);
 
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
@@ -54,9 +57,28 @@ impl SigningKey {
         }
     }
 
+    /// Gives the key to a member that is about to vote.
+    ///
+    /// # Errors
+    /// When this node lacks the key, or the member does not take it.
+    pub(crate) async fn hand_over(&self, replica: &Replica, to: NodeId) -> Result<(), String> {
+        let authority = self.get();
+        let authority = authority.ok_or("this node does not hold the cluster's signing key")?;
+        let key = SignerHandOver {
+            seed: authority.key().seed().to_vec().into(),
+            certificate: authority.certificate().to_vec().into(),
+        };
+        let request = with_timeout(key, replica.timing().request_timeout());
+        // Before the member takes the key, it asks this node for a certificate that lets it vote.
+        let _sending = self.send_to(to);
+        let mut member = replica.peers().membership(to);
+        let taken = member.hand_over_signer(request).await.map(drop);
+        taken.map_err(|status| status.message().to_owned())
+    }
+
     /// Notes that the key is being sent to a standby, until the returned value is dropped. The
     /// standby is about to vote, so a certificate that it gets meanwhile carries the right to vote.
-    pub(crate) fn send_to(&self, node: NodeId) -> Sending<'_> {
+    fn send_to(&self, node: NodeId) -> Sending<'_> {
         self.sent_to.store(node.0, Ordering::Relaxed);
         Sending(&self.sent_to)
     }

@@ -7,7 +7,7 @@ use super::signing_key::SigningKey;
 use crate::membership::Signer;
 use crate::membership::status::{Availability, Status};
 use crate::node::context::NodeContext;
-use crate::node::discovery::leader_call::{Decider, LeaderCall};
+use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
 use crate::proto::peer::ReportResponse;
 use crate::runtime;
@@ -16,7 +16,6 @@ use crate::tls::Validity;
 /// The cluster's health as this node knows it, and the node's own report.
 pub(crate) struct StatusBoard {
     node: Arc<NodeContext>,
-    leader: Arc<LeaderCall>,
     role: Arc<RoleTransition>,
     signing_key: Arc<SigningKey>,
     /// The cluster as this node sees it, while it leads.
@@ -28,7 +27,6 @@ pub(crate) struct StatusBoard {
 impl StatusBoard {
     pub(crate) fn new(
         node: Arc<NodeContext>,
-        leader: Arc<LeaderCall>,
         role: Arc<RoleTransition>,
         signing_key: Arc<SigningKey>,
     ) -> Self {
@@ -36,7 +34,6 @@ impl StatusBoard {
         Self {
             aims: format!("{}, heartbeat {beat} ms", node.config.policy.aims()),
             node,
-            leader,
             role,
             signing_key,
             latest: Mutex::default(),
@@ -91,15 +88,15 @@ impl StatusBoard {
     }
 
     async fn leaders_status(&self) -> Result<StatusReply, tonic::Status> {
-        let Ok(Decider::There(mut leader)) = self.leader.decider() else {
+        let Ok(Decider::There(mut leader)) = self.node.leader.decider() else {
             return Err(tonic::Status::unavailable(format!(
                 "this node knows of no leader{}",
                 self.problem()
             )));
         };
-        let response = leader.status(self.leader.in_time(StatusRequest {})).await;
+        let response = leader.status(self.node.in_time(StatusRequest {})).await;
         let response = response.map_err(|status| {
-            let (view, leader) = (self.node.members.view(), self.leader.leader());
+            let (view, leader) = (self.node.members.view(), self.node.leader.get());
             let row = leader.and_then(|leader| view.members.get(&leader));
             let name = row.map_or("the node", |row| &row.name);
             tonic::Status::unavailable(format!(

@@ -1,0 +1,163 @@
+//! The one source for who leads: Raft or the member view, corrected by probes.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tonic::Status;
+
+use super::addresses;
+use super::leader_table::{Claim, LeaderTable, Local};
+use crate::ids::NodeId;
+use crate::node::directory::node_record::RecordFile;
+use crate::proto::join::membership_client::MembershipClient;
+use crate::proto::join::{NodeAddresses, ProbeRequest, ProbeResponse};
+use crate::raft::peers::with_timeout;
+use crate::raft::replica::Replica;
+use crate::runtime::{self, Instant};
+use crate::transport::Channel;
+
+/// A disk stalls when it has finished no write for this long. A stall causes at most one round of
+/// probes in this interval.
+const STALL: Duration = Duration::from_millis(500);
+
+/// Where a leader's decision is made.
+pub(crate) enum Decider {
+    /// On this node, which leads.
+    Here,
+    /// On the leader, which this client reaches.
+    There(MembershipClient<Channel>),
+}
+
+/// The leader, as far as this node can find out.
+pub(crate) struct Leader {
+    replica: Arc<Replica>,
+    record: Arc<RecordFile>,
+    /// This node's id and its advertised peer addresses.
+    own: NodeAddresses,
+    table: Mutex<LeaderTable>,
+    /// When the last round of probes for a stall ended. Held during a round, so callers share it.
+    stall_probed: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Leader {
+    /// Creates the source for a node that others reach at `addresses`.
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        record: Arc<RecordFile>,
+        addresses: &[String],
+    ) -> Self {
+        Self {
+            own: NodeAddresses {
+                node: replica.peers().identity().node.0,
+                peer_addresses: addresses.to_vec(),
+            },
+            replica,
+            record,
+            table: Mutex::default(),
+            stall_probed: tokio::sync::Mutex::default(),
+        }
+    }
+
+    fn me(&self) -> NodeId {
+        NodeId(self.own.node)
+    }
+
+    fn table(&self) -> MutexGuard<'_, LeaderTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn local(&self) -> Local {
+        let view = self.replica.peers().view();
+        Local {
+            // A spare takes no part in Raft. The leader sends it the member view.
+            leader: match self.record.holds_log() {
+                true => self.replica.leader(),
+                false => view.leader,
+            },
+            term: self.replica.raft().map(|_| self.replica.term()),
+            view: view.index,
+        }
+    }
+
+    /// The most likely leader. Sends no probe.
+    pub(crate) fn get(&self) -> Option<NodeId> {
+        let local = self.local();
+        self.table().leader(local)
+    }
+
+    /// Where a leader's decision is made now.
+    ///
+    /// # Errors
+    /// When no leader is known.
+    pub(crate) fn decider(&self) -> Result<Decider, Status> {
+        match self.get() {
+            Some(leader) if leader == self.me() => Ok(Decider::Here),
+            Some(leader) => Ok(Decider::There(self.replica.peers().membership(leader))),
+            None => Err(Status::unavailable(
+                "the cluster has no leader at the moment; without a quorum nothing can be changed, see `quorate recover`",
+            )),
+        }
+    }
+
+    /// Completes when this node's disk stalls and another voter leads without Raft knowing it.
+    ///
+    /// openraft does nothing while it waits for the fsync of a vote, so it keeps naming the old
+    /// leader. Lease renewals cannot wait for the disk, because the new leader counts their time.
+    pub(crate) async fn elected_during_stall(&self) -> NodeId {
+        loop {
+            if self.replica.stalled_for() >= STALL {
+                let mut probed = self.stall_probed.lock().await;
+                if probed.is_none_or(|at| runtime::now() - at >= STALL) {
+                    let voters = self.replica.peers().view().voters();
+                    let timeout = self.replica.timing().election().1;
+                    self.probe(voters.into_iter().collect(), timeout).await;
+                    *probed = Some(runtime::now());
+                }
+                let local = self.local();
+                if let Some(leader) = self.table().confirmed(local) {
+                    return leader;
+                }
+            }
+            runtime::sleep(STALL).await;
+        }
+    }
+
+    /// Probes every member that holds data. Each learns where this node is, and tells where the
+    /// other members are and who leads.
+    pub(crate) async fn search(&self) {
+        let holders = self.replica.peers().view().holders(self.me());
+        let timeout = self.replica.timing().request_timeout();
+        self.probe(holders, timeout).await;
+    }
+
+    /// Sends one round of probes and records the responses.
+    async fn probe(&self, nodes: Vec<NodeId>, timeout: Duration) {
+        let peers = self.replica.peers();
+        let others = nodes.into_iter().filter(|node| *node != self.me());
+        let probes = others.map(|from| async move {
+            let nodes = addresses::known(peers.shared_view(), &self.own);
+            let request = with_timeout(ProbeRequest { nodes }, timeout);
+            let response = peers.membership(from).probe(request).await;
+            let response = response.ok()?.into_inner();
+            addresses::learn(peers.shared_view(), self.me(), from, &response.nodes);
+            let (term, leader) = (response.term, NodeId(response.leader));
+            Some(Claim { term, leader, from })
+        });
+        let claims: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+        self.table().record(self.me(), &peers.view(), &claims);
+    }
+
+    /// Responds to a probe of the member `from`. The response repeats no claim of another member,
+    /// so a false claim does not spread.
+    pub(crate) fn respond(&self, from: NodeId, probe: &ProbeRequest) -> ProbeResponse {
+        let shared = self.replica.peers().shared_view();
+        addresses::learn(shared, self.me(), from, &probe.nodes);
+        let leader = self.replica.leader().or(shared.get().leader);
+        ProbeResponse {
+            nodes: addresses::known(shared, &self.own),
+            term: self.replica.term(),
+            leader: leader.map_or(0, |leader| leader.0),
+        }
+    }
+}
