@@ -121,6 +121,7 @@ async fn every_cut_leaves_the_old_node_or_the_new(signer: bool) {
             assert_eq!(epoch, recovered.epoch.0, "cut {cut}");
             assert!(revision > 1_000_000_000);
             let kept = before_recovery(&directory, recovered.epoch);
+            assert!(!kept.join("ca.key").exists());
             assert_eq!(start(&kept).await.0, 1, "cut {cut}");
         }
         assert!(!directory.join("staging.recover").exists(), "cut {cut}");
@@ -363,6 +364,19 @@ async fn a_spare_without_its_identity_file_goes_on_as_who_it_was() {
         let identity = before.split("\"elects_from\"").next();
         assert_eq!(identity, after.split("\"elects_from\"").next());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_without_its_databases_is_not_taken_for_a_spare() {
+    let parent = tempfile::tempdir().unwrap();
+    let (whole, partial) = (survivor(parent.path()).await, parent.path().join("partial"));
+    std::fs::create_dir(&partial).unwrap();
+    for name in ["node.key", "node.crt", "ca.key", "ca.crt", "members.view"] {
+        std::fs::copy(whole.join(name), partial.join(name)).unwrap();
+    }
+    let started = Node::start(config(&partial), Beginning::Existing).await;
+    assert!(started.is_err());
+    assert!(!partial.join("identity.json").exists());
 }
 
 /// Whether a file of this name is lost.

@@ -87,7 +87,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         let recovered = stopped.recover().map_err(refusal)?;
         let kept = before_recovery(data_dir, recovered.epoch);
-        say!("\nThe old files are in {}.", kept.display());
+        say!("\nThe old files are in {}. They hold all old data: delete them when the cluster works again.", kept.display());
         say!(
             "This node is the only member of epoch {}; the revision is {}.",
             recovered.epoch, recovered.revision

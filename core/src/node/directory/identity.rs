@@ -32,7 +32,7 @@ use crate::runtime;
 use crate::state::{self, FEATURE_LEVEL, Reader, Roster, State};
 use crate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use crate::storage::file_names::{
-    LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
+    CA_KEY, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
 };
 use crate::storage::sqlite::OpenMode;
 use crate::tls::config::Credentials;
@@ -140,7 +140,9 @@ pub(crate) fn find_owner(
 fn restore_record(directory: &Directory) -> Result<bool, NodeError> {
     let _lock = directory.enter()?;
     let holds_log = directory.has(LOG_DATABASE)?;
-    if holds_log != directory.has(STATE_DATABASE)? {
+    // A node with the signing key was no spare, so its databases are lost.
+    let has_lost_data = !holds_log && directory.has(CA_KEY)?;
+    if has_lost_data || holds_log != directory.has(STATE_DATABASE)? {
         return Ok(false);
     }
     let parts = IdentityFiles::of(directory).parts();

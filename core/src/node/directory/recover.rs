@@ -211,6 +211,8 @@ impl StoppedNode {
             Err(error) => return Err(error.into()),
         };
         let lock = directory.enter()?;
+        // The copy of an interrupted recovery would count as used space.
+        Staging::new(&directory, Origin::Recover).discard()?;
         let place = directory.databases().accepting_damaged_pages();
         place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
         let mut state = State::open(&place, OpenMode::MustExist)?;

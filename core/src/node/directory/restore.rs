@@ -50,7 +50,7 @@ pub enum RestoreError {
     /// The directory has content.
     #[error(
         "{directory}: the directory is not empty. A restore makes a new cluster and replaces nothing: name another directory \
-         with --data-dir, or move this one aside"
+         with --data-dir, or move this one aside. If an earlier restore has filled it, run `quorate start --existing`"
     )]
     Inhabited {
         /// The directory.

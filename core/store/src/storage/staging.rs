@@ -17,7 +17,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::data_dir::{Directory, DirectoryError, NodeRecord};
-use super::file_names::{BEFORE_RECOVERY, IDENTITY, LOCK, MEMBER_VIEW, RESERVE, STAGING, is_ours};
+use super::file_names::{
+    BEFORE_RECOVERY, CA_KEY, IDENTITY, LOCK, MEMBER_VIEW, RESERVE, STAGING, is_ours,
+};
 use crate::ids::Epoch;
 use crate::runtime::Found;
 
@@ -188,7 +190,10 @@ impl Staging {
                 continue;
             }
             match &kept {
-                Some(kept) if name != RESERVE => disk.rename(&old, &kept.join(name))?,
+                // A copy of the signing key would stay when the node loses its vote.
+                Some(kept) if name != RESERVE && name != CA_KEY => {
+                    disk.rename(&old, &kept.join(name))?
+                }
                 _ => disk.remove(&old)?,
             }
         }
