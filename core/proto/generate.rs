@@ -44,6 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(format!("{directory}/schema.rs"), schema(&pool)?)?;
     tonic_prost_build::configure()
         .build_transport(false)
+        .build_server(false)
         .bytes(".")
         // These messages hold secrets: `core/base/src/proto.rs` implements `Debug` for them.
         .skip_debug([

@@ -9,7 +9,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::clock_skew::Gap;
 use super::inviter::{
@@ -19,7 +19,6 @@ use super::token::TokenId;
 use crate::ids::NodeId;
 use crate::membership::Signer;
 use crate::membership::view::MemberView;
-use crate::proto::join::join_server::Join;
 use crate::proto::join::{
     Admitted, HelloReply, HelloRequest, RelayedSubmit, SubmitReply, SubmitRequest,
 };
@@ -27,7 +26,7 @@ use crate::proto::store::{MemberAdmit, Token};
 use crate::runtime::{Instant, WallTime};
 use crate::tls::handshake::{Exporter, Peer};
 use crate::tls::{NodeSubject, PublicKey};
-use crate::transport::Connection;
+use crate::transport::grpc::{Call, Served, Service, unknown_method};
 
 /// The facts that a decision depends on, as a node looks them up.
 #[derive(Clone, Debug)]
@@ -249,12 +248,23 @@ impl<H: Host> JoinService<H> {
     }
 }
 
-#[tonic::async_trait]
-impl<H: Host> Join for JoinService<H> {
-    async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
+impl<H: Host> Service for JoinService<H> {
+    fn call<'a>(&'a self, path: &'a str, peer: &'a Peer, call: Call<'a>) -> Served<'a> {
+        Box::pin(async move {
+            match path {
+                "/quorate.join.v1.Join/Hello" => call.unary(|it| self.hello(it)).await,
+                "/quorate.join.v1.Join/Submit" => call.unary(|it| self.submit(peer, it)).await,
+                _ => Err(unknown_method(path)),
+            }
+        })
+    }
+}
+
+impl<H: Host> JoinService<H> {
+    async fn hello(&self, request: HelloRequest) -> Result<HelloReply, Status> {
         self.admit_call()?;
         let known = self.host.look_up(TokenId([0; 8])).await;
-        let theirs = request.get_ref().wall_ms;
+        let theirs = request.wall_ms;
         if let Some(gap) = Gap::between(WallTime::from_millis(theirs), known.now)
             && theirs != 0
         {
@@ -262,37 +272,26 @@ impl<H: Host> Join for JoinService<H> {
                 "a machine whose clock is {gap} this one asked to join: it goes no further"
             );
         }
-        if request.get_ref().cluster != known.view.cluster.0 {
+        if request.cluster != known.view.cluster.0 {
             return Err(Status::failed_precondition("this is another cluster"));
         }
-        Ok(Response::new(HelloReply {
+        Ok(HelloReply {
             cluster: known.view.cluster.0,
             epoch: known.view.epoch.0,
             feature_level: known.feature_level,
             wall_ms: known.now.millis(),
-            removed: known
-                .view
-                .tombstones
-                .contains_key(&NodeId(request.get_ref().node)),
-        }))
+            removed: known.view.tombstones.contains_key(&NodeId(request.node)),
+        })
     }
 
-    async fn submit(
-        &self,
-        request: Request<SubmitRequest>,
-    ) -> Result<Response<SubmitReply>, Status> {
+    async fn submit(&self, peer: &Peer, request: SubmitRequest) -> Result<SubmitReply, Status> {
         self.admit_call()?;
-        let connection = request.extensions().get::<Arc<Connection>>();
-        let Some(Peer::Stranger { exporter }) =
-            connection.map(|connection| connection.peer.clone())
-        else {
+        let &Peer::Stranger { exporter } = peer else {
             return Err(Status::failed_precondition(
                 "joining needs a connection of its own",
             ));
         };
-        Ok(Response::new(
-            decide(&*self.host, request.into_inner(), exporter).await,
-        ))
+        Ok(decide(&*self.host, request, exporter).await)
     }
 }
 

@@ -47,9 +47,6 @@ use crate::join::driver::JoinError;
 use crate::join::service::JoinService;
 use crate::membership::address::addresses;
 use crate::membership::{AddressBook, SharedView};
-use crate::proto::join::join_server::JoinServer;
-use crate::proto::join::membership_server::MembershipServer;
-use crate::proto::peer::peer_server::PeerServer;
 use crate::raft::peers::Peers;
 use crate::raft::replica::Replica;
 use crate::raft::rpc_server::{MakeReport, PeerService};
@@ -61,10 +58,7 @@ use crate::storage::data_dir::{Beginning, Directory, DirectoryError};
 use crate::storage::sqlite::DatabaseError;
 use crate::tls::TlsError;
 use crate::tls::handshake::NodeTls;
-use crate::transport::{
-    Handler, Http1, JOIN_MESSAGE_BYTES, PEER_MESSAGE_BYTES, RESPONSE_BYTES, Secure, ServerOptions,
-    Services, Strangers, Windows, serve,
-};
+use crate::transport::{Handler, Http1, Secure, ServerOptions, Strangers, Windows, serve};
 use clients::client_gateway::ClientGateway;
 use clients::etcd_backend::EtcdBackend;
 use clients::forwarding_slots::ForwardingSlots;
@@ -73,7 +67,7 @@ use config::{ClientAccess, NodeConfig};
 use directory::first_start;
 use directory::identity::{self, StartingNode};
 use guards::raft_keeper::RaftKeeper;
-use members::access::AccessControl;
+use members::access::{AccessControl, Services};
 use members::membership_service::MembershipService;
 
 /// Connections at the peers' port at a time: a cluster of a hundred nodes has a few hundred.
@@ -343,16 +337,14 @@ impl Node {
             let status = Arc::clone(&status);
             Box::pin(async move { status.report().await })
         });
-        let raft = PeerServer::new(PeerService::new(Arc::clone(replica), make_report))
-            .max_decoding_message_size(PEER_MESSAGE_BYTES)
-            .max_encoding_message_size(RESPONSE_BYTES);
-        let membership = MembershipServer::new(MembershipService::new(self.handle()));
-        let join = JoinServer::new(JoinService::new(Arc::clone(&self.handle.admission)))
-            .max_decoding_message_size(JOIN_MESSAGE_BYTES);
+        let services = Services {
+            raft: Box::new(PeerService::new(Arc::clone(replica), make_report)),
+            membership: Box::new(MembershipService::new(self.handle())),
+            join: Box::new(JoinService::new(Arc::clone(&self.handle.admission))),
+        };
         let access = Arc::new(AccessControl::new(
             replica.peers().shared_view().clone(),
-            Services::new().and(raft).and(membership),
-            Services::new().and(join),
+            services,
             self.api.clone(),
             |node| runtime::observe(|| Event::CallAccepted { node: node.0 }),
         ));

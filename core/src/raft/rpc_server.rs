@@ -7,9 +7,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::{BoxStream, try_unfold};
+use futures_util::stream::try_unfold;
 use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
 
 use super::apply_batch::check_known;
 use super::convert;
@@ -23,10 +23,12 @@ use super::types::{NodeRaft, Snapshot, SnapshotMeta, Types};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::peer::{
-    self, append_response, peer_server, propose_outcome, read_index_response, snapshot_request,
+    self, append_response, propose_outcome, read_index_response, snapshot_request,
 };
 use crate::runtime;
-use crate::transport::Connection;
+use crate::tls::handshake::Peer;
+use crate::transport::Messages;
+use crate::transport::grpc::{Call, Reply, Served, Service, unknown_method};
 
 /// The most commands in a forwarded batch, so that a peer cannot make this node hold more.
 const MAX_COMMANDS: usize = 4096;
@@ -36,18 +38,10 @@ pub type MakeReport =
     Arc<dyn Fn() -> BoxFuture<'static, io::Result<peer::ReportResponse>> + Send + Sync>;
 
 /// The service, over a replica that may not run at the moment.
+#[derive(Clone)]
 pub struct PeerService {
     make_report: MakeReport,
     replica: Arc<Replica>,
-}
-
-impl Clone for PeerService {
-    fn clone(&self) -> Self {
-        Self {
-            make_report: Arc::clone(&self.make_report),
-            replica: Arc::clone(&self.replica),
-        }
-    }
 }
 
 impl PeerService {
@@ -127,9 +121,7 @@ impl PeerService {
 
     /// Returns the sender and the message of a call, after checking that the route names the true
     /// sender and this node.
-    fn accept<M: Routed>(&self, request: Request<M>) -> Result<(NodeId, M), Status> {
-        let sender = sender(&request)?;
-        let message = request.into_inner();
+    fn accept<M: Routed>(&self, sender: NodeId, message: M) -> Result<(NodeId, M), Status> {
         let from = self.check(sender, message.route())?;
         Ok((from, message))
     }
@@ -137,9 +129,10 @@ impl PeerService {
     /// Raft, and the vote that a candidate asks it for.
     fn ballot(
         &self,
-        request: Request<peer::VoteRequest>,
+        sender: NodeId,
+        request: peer::VoteRequest,
     ) -> Result<(NodeRaft, VoteRequest<Types>), Status> {
-        let (candidate, message) = self.accept(request)?;
+        let (candidate, message) = self.accept(sender, request)?;
         let own = self.replica.vote();
         let vote = vote_in(candidate, &message, own.as_ref()).map_err(malformed)?;
         let raft = self.checked_raft()?;
@@ -214,18 +207,17 @@ routed!(
 /// # Errors
 /// When the connection showed no node's certificate. Access control rejects such requests before
 /// this service.
-pub fn sender<T>(request: &Request<T>) -> Result<NodeId, Status> {
-    let connection = request.extensions().get::<Arc<Connection>>();
-    let member = connection.and_then(|connection| connection.peer.member());
-    member.ok_or_else(|| Status::unauthenticated("only members may call this"))
+pub fn sender(peer: &Peer) -> Result<NodeId, Status> {
+    peer.member()
+        .ok_or_else(|| Status::unauthenticated("only members may call this"))
 }
 
-fn vote_out(response: &VoteResponse<Types>) -> Response<peer::VoteResponse> {
-    Response::new(peer::VoteResponse {
+fn vote_out(response: &VoteResponse<Types>) -> peer::VoteResponse {
+    peer::VoteResponse {
         vote: Some(convert::vote_out(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.as_ref().map(convert::log_id_out),
-    })
+    }
 }
 
 #[expect(
@@ -244,23 +236,48 @@ fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft: {error}"))
 }
 
-#[tonic::async_trait]
-impl peer_server::Peer for PeerService {
-    type AppendStream = BoxStream<'static, Result<peer::AppendResponse, Status>>;
+impl Service for PeerService {
+    fn call<'a>(&'a self, path: &'a str, peer: &'a Peer, call: Call<'a>) -> Served<'a> {
+        Box::pin(async move {
+            let sender = sender(peer)?;
+            match path {
+                "/quorate.peer.v1.Peer/Append" => {
+                    call.streaming(|it| self.append(sender, it)).await
+                }
+                "/quorate.peer.v1.Peer/Vote" => call.unary(|it| self.vote(sender, it)).await,
+                "/quorate.peer.v1.Peer/PreVote" => call.unary(|it| self.pre_vote(sender, it)).await,
+                "/quorate.peer.v1.Peer/InstallSnapshot" => {
+                    call.streaming(|it| self.install_snapshot(sender, it)).await
+                }
+                "/quorate.peer.v1.Peer/TransferLeader" => {
+                    call.unary(|it| self.transfer_leader(sender, it)).await
+                }
+                "/quorate.peer.v1.Peer/Recall" => call.unary(|it| self.recall(sender, it)).await,
+                "/quorate.peer.v1.Peer/Propose" => call.unary(|it| self.propose(sender, it)).await,
+                "/quorate.peer.v1.Peer/ReadIndex" => {
+                    call.unary(|it| self.read_index(sender, it)).await
+                }
+                "/quorate.peer.v1.Peer/Report" => call.unary(|it| self.report(sender, it)).await,
+                _ => Err(unknown_method(path)),
+            }
+        })
+    }
+}
 
+impl PeerService {
     async fn append(
         &self,
-        request: Request<Streaming<peer::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStream>, Status> {
-        let sender = sender(&request)?;
+        sender: NodeId,
+        request: Messages<peer::AppendRequest>,
+    ) -> Result<Reply, Status> {
         let view = self.replica.peers().shared_view().clone();
         let at_first = view.get();
         let service = self.clone();
-        let responses = try_unfold(request.into_inner(), move |mut appends| {
+        let responses = try_unfold(request, move |mut appends| {
             let (service, view) = (service.clone(), view.clone());
             let at_first = Arc::clone(&at_first);
             async move {
-                let Some(message) = appends.message().await? else {
+                let Some(message) = appends.next().await? else {
                     return Ok(None);
                 };
                 if !Arc::ptr_eq(&view.get(), &at_first) {
@@ -271,34 +288,35 @@ impl peer_server::Peer for PeerService {
                 Ok(Some((response, appends)))
             }
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(Reply::stream(responses))
     }
 
     async fn vote(
         &self,
-        request: Request<peer::VoteRequest>,
-    ) -> Result<Response<peer::VoteResponse>, Status> {
-        let (raft, vote) = self.ballot(request)?;
+        sender: NodeId,
+        request: peer::VoteRequest,
+    ) -> Result<peer::VoteResponse, Status> {
+        let (raft, vote) = self.ballot(sender, request)?;
         let response = raft.vote(vote).await.map_err(stopped)?;
         Ok(vote_out(&response))
     }
 
     async fn pre_vote(
         &self,
-        request: Request<peer::VoteRequest>,
-    ) -> Result<Response<peer::VoteResponse>, Status> {
-        let (raft, vote) = self.ballot(request)?;
+        sender: NodeId,
+        request: peer::VoteRequest,
+    ) -> Result<peer::VoteResponse, Status> {
+        let (raft, vote) = self.ballot(sender, request)?;
         let response = raft.pre_vote(vote).await.map_err(stopped)?;
         Ok(vote_out(&response))
     }
 
     async fn install_snapshot(
         &self,
-        request: Request<Streaming<peer::SnapshotRequest>>,
-    ) -> Result<Response<peer::SnapshotResponse>, Status> {
-        let sender = sender(&request)?;
-        let mut parts = request.into_inner();
-        let first = parts.message().await?.and_then(|message| message.part);
+        sender: NodeId,
+        mut parts: Messages<peer::SnapshotRequest>,
+    ) -> Result<peer::SnapshotResponse, Status> {
+        let first = parts.next().await?.and_then(|message| message.part);
         let Some(snapshot_request::Part::Head(head)) = first else {
             return Err(Status::invalid_argument("a snapshot begins with its head"));
         };
@@ -309,16 +327,16 @@ impl peer_server::Peer for PeerService {
         let vote = vote.map_err(malformed)?;
         if let Some(own) = own.filter(|own| own.leader_id.term > vote.leader_id.term) {
             // The sender is a deposed leader, so its snapshot is not received.
-            return Ok(Response::new(peer::SnapshotResponse {
+            return Ok(peer::SnapshotResponse {
                 vote: Some(convert::vote_out(&own)),
-            }));
+            });
         }
         let last_log_id = convert::numbered(head.last.as_ref()).map_err(malformed)?;
         check_led(vote.leader_id.term, last_log_id).map_err(malformed)?;
         check_beyond(self.replica.known_committed(), last_log_id).map_err(malformed)?;
         convert::numbered(head.membership_id.as_ref()).map_err(malformed)?;
         let mut incoming = self.replica.receive_snapshot().map_err(stopped)?;
-        while let Some(message) = parts.message().await? {
+        while let Some(message) = parts.next().await? {
             let Some(snapshot_request::Part::Chunk(chunk)) = message.part else {
                 return Err(Status::invalid_argument("a snapshot has one head"));
             };
@@ -345,16 +363,17 @@ impl peer_server::Peer for PeerService {
             let durable = self.replica.wait_durable(last.index).await;
             durable.map_err(stopped)?;
         }
-        Ok(Response::new(peer::SnapshotResponse {
+        Ok(peer::SnapshotResponse {
             vote: Some(convert::vote_out(&response.vote)),
-        }))
+        })
     }
 
     async fn transfer_leader(
         &self,
-        request: Request<peer::TransferRequest>,
-    ) -> Result<Response<peer::TransferResponse>, Status> {
-        let (_, message) = self.accept(request)?;
+        sender: NodeId,
+        request: peer::TransferRequest,
+    ) -> Result<peer::TransferResponse, Status> {
+        let (_, message) = self.accept(sender, request)?;
         let own = self.replica.vote();
         let from = convert::required_vote(message.from_leader.as_ref(), own.as_ref());
         let from = from.map_err(malformed)?;
@@ -366,27 +385,29 @@ impl peer_server::Peer for PeerService {
             .await
             .map_err(stopped)?;
         let vote = self.replica.vote().as_ref().map(convert::vote_out);
-        Ok(Response::new(peer::TransferResponse {
+        Ok(peer::TransferResponse {
             accepted: outcome.is_ok(),
             vote,
-        }))
+        })
     }
 
     async fn recall(
         &self,
-        request: Request<peer::RecallRequest>,
-    ) -> Result<Response<peer::RecallResponse>, Status> {
-        let (from, message) = self.accept(request)?;
+        sender: NodeId,
+        request: peer::RecallRequest,
+    ) -> Result<peer::RecallResponse, Status> {
+        let (from, message) = self.accept(sender, request)?;
         let check = self.replica.rollback_check();
         let response = check.respond(from, message.memory.as_ref());
-        response.map(Response::new).ok_or_else(not_running)
+        response.ok_or_else(not_running)
     }
 
     async fn propose(
         &self,
-        request: Request<peer::ProposeRequest>,
-    ) -> Result<Response<peer::ProposeResponse>, Status> {
-        let (_, message) = self.accept(request)?;
+        sender: NodeId,
+        request: peer::ProposeRequest,
+    ) -> Result<peer::ProposeResponse, Status> {
+        let (_, message) = self.accept(sender, request)?;
         if message.commands.len() > MAX_COMMANDS {
             return Err(Status::invalid_argument("too many commands in one batch"));
         }
@@ -395,16 +416,17 @@ impl peer_server::Peer for PeerService {
         let outcomes = responses.into_iter().map(|response| peer::ProposeOutcome {
             outcome: Some(outcome_out(response)),
         });
-        Ok(Response::new(peer::ProposeResponse {
+        Ok(peer::ProposeResponse {
             outcomes: outcomes.collect(),
-        }))
+        })
     }
 
     async fn read_index(
         &self,
-        request: Request<peer::ReadIndexRequest>,
-    ) -> Result<Response<peer::ReadIndexResponse>, Status> {
-        self.accept(request)?;
+        sender: NodeId,
+        request: peer::ReadIndexRequest,
+    ) -> Result<peer::ReadIndexResponse, Status> {
+        self.accept(sender, request)?;
         let outcome = match self.index_of_reads()?.index_here().await {
             Ok(index) => read_index_response::Outcome::Index(index),
             Err(ReadError::NotLeader(leader)) => {
@@ -414,20 +436,18 @@ impl peer_server::Peer for PeerService {
                 read_index_response::Outcome::NoQuorum(peer::Nothing {})
             }
         };
-        Ok(Response::new(peer::ReadIndexResponse {
+        Ok(peer::ReadIndexResponse {
             outcome: Some(outcome),
-        }))
+        })
     }
 
     async fn report(
         &self,
-        request: Request<peer::ReportRequest>,
-    ) -> Result<Response<peer::ReportResponse>, Status> {
-        self.accept(request)?;
-        (self.make_report)()
-            .await
-            .map(Response::new)
-            .map_err(stopped)
+        sender: NodeId,
+        request: peer::ReportRequest,
+    ) -> Result<peer::ReportResponse, Status> {
+        self.accept(sender, request)?;
+        (self.make_report)().await.map_err(stopped)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The server's side of a gRPC call.
 //!
+//! The etcd API and [our own services](Service) are served in the same way.
+//!
 //! tonic serves a unary call through a stream decoder and a stream encoder. That costs two buffers
 //! of 8 KiB and five allocations, and a decoded value keeps the whole buffer alive while it waits
 //! in the log. Most calls here are unary and small. This path copies the message once, into an
@@ -18,7 +20,9 @@ use prost::Message;
 use tonic::Status;
 
 use super::messages::{Messages, decode, receive_only};
-use super::{Body, ClientMemory, Connection, Limits, Outgoing, RequestBody, Response};
+use super::{Body, ClientMemory, Connection, Limits, Outgoing, Request, RequestBody, Response};
+use crate::runtime::BoxFuture;
+use crate::tls::handshake::Peer;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -112,6 +116,28 @@ impl<'a> Call<'a> {
         let reply = called.await?.into();
         respond(reply, self.limits, self.client).await
     }
+}
+
+/// One of our own gRPC services.
+pub trait Service: Send + Sync {
+    /// Serves a call of `peer` to the method at `path`.
+    fn call<'a>(&'a self, path: &'a str, peer: &'a Peer, call: Call<'a>) -> Served<'a>;
+}
+
+/// The future of a call to a [`Service`].
+pub type Served<'a> = BoxFuture<'a, Result<Response, Status>>;
+
+/// Serves a request with `service`. Its messages count towards `limits`.
+pub async fn serve(
+    service: &dyn Service,
+    limits: Arc<Limits>,
+    connection: &Connection,
+    mut request: Request,
+) -> Response {
+    let uri = std::mem::take(request.uri_mut());
+    let call = Call::new(request.into_body(), &limits, connection);
+    let served = service.call(uri.path(), &connection.peer, call).await;
+    served.unwrap_or_else(Status::into_http)
 }
 
 async fn respond(

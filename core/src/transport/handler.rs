@@ -1,17 +1,11 @@
 //! The interface between connections and services.
 
-use std::convert::Infallible;
-use std::fmt;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName};
-use tonic::codegen::BoxFuture;
-use tonic::server::NamedService;
 
-use super::grpc::unknown_method;
-use super::message_budget::{BudgetedBody, MessageBudget};
 use super::{Body, ClientMemory};
-use crate::runtime;
+use crate::runtime::BoxFuture;
 use crate::tls::handshake::Peer;
 
 /// The body of a request as it arrives.
@@ -69,113 +63,5 @@ pub trait Handler: Send + Sync + 'static {
         self: Arc<Self>,
         connection: Arc<Connection>,
         request: Request,
-    ) -> runtime::BoxFuture<'static, Response>;
-}
-
-/// Several of tonic's generated servers on one port. Each finds the [`Connection`] in the
-/// extensions of its request.
-#[derive(Default)]
-pub struct Services(Vec<(&'static str, Arc<dyn TonicService>)>);
-
-impl Services {
-    /// An empty set.
-    pub const fn new() -> Self {
-        Self(Vec::new())
-    }
-
-    /// Adds `service`.
-    #[must_use]
-    pub fn and<S>(mut self, service: S) -> Self
-    where
-        S: TonicServer + NamedService,
-    {
-        self.0.push((S::NAME, Arc::new(service)));
-        self
-    }
-
-    /// Serves a request. Its unfinished messages count towards `budget`.
-    pub async fn call(
-        &self,
-        connection: Arc<Connection>,
-        request: Request,
-        budget: Option<Arc<MessageBudget>>,
-    ) -> http::Response<Body> {
-        let Some(service) = self.find(request.uri().path()) else {
-            return unknown_method(request.uri().path()).into_http();
-        };
-        let mut request = request.map(|body| BudgetedBody::new(body, budget));
-        request.extensions_mut().insert(connection);
-        let Ok(response) = service.call(request).await;
-        response.map(Body::from)
-    }
-
-    fn find(&self, path: &str) -> Option<&Arc<dyn TonicService>> {
-        let (service, _method) = path.strip_prefix('/')?.split_once('/')?;
-        let found = self.0.iter().find(|(name, _)| *name == service);
-        found.map(|(_, service)| service)
-    }
-}
-
-impl fmt::Debug for Services {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_list()
-            .entries(self.0.iter().map(|(name, _)| name))
-            .finish()
-    }
-}
-
-impl Handler for Services {
-    fn handle(
-        self: Arc<Self>,
-        connection: Arc<Connection>,
-        request: Request,
-    ) -> runtime::BoxFuture<'static, Response> {
-        Box::pin(async move { self.call(connection, request, None).await })
-    }
-}
-
-/// The type that tonic generates for a service.
-pub trait TonicServer:
-    tower_service::Service<
-        http::Request<BudgetedBody>,
-        Response = http::Response<tonic::body::Body>,
-        Error = Infallible,
-        Future = BoxFuture<http::Response<tonic::body::Body>, Infallible>,
-    > + Clone
-    + Send
-    + Sync
-    + 'static
-{
-}
-
-impl<S> TonicServer for S where
-    S: tower_service::Service<
-            http::Request<BudgetedBody>,
-            Response = http::Response<tonic::body::Body>,
-            Error = Infallible,
-            Future = BoxFuture<http::Response<tonic::body::Body>, Infallible>,
-        > + Clone
-        + Send
-        + Sync
-        + 'static
-{
-}
-
-/// [`TonicServer`] as a trait object. A generated server is a handle: cloning it for a call is
-/// cheap, and it is always ready.
-trait TonicService: Send + Sync {
-    fn call(
-        &self,
-        request: http::Request<BudgetedBody>,
-    ) -> BoxFuture<http::Response<tonic::body::Body>, Infallible>;
-}
-
-impl<S: TonicServer> TonicService for S {
-    fn call(
-        &self,
-        request: http::Request<BudgetedBody>,
-    ) -> BoxFuture<http::Response<tonic::body::Body>, Infallible> {
-        tower_service::Service::call(&mut self.clone(), request)
-    }
+    ) -> BoxFuture<'static, Response>;
 }

@@ -12,11 +12,10 @@
 //! | `session.rs` | the life of one connection |
 //! | `write_buffer.rs` | sends the frames of several requests in one system call |
 //! | `tracked.rs` | what a response keeps and counts until it is sent |
-//! | `handler.rs` | [`Handler`]: serves requests; [`Services`]: the same for tonic's generated servers |
+//! | `handler.rs` | [`Handler`]: serves requests |
 //! | `grpc.rs` | [`grpc::Call`]: the server's side of a gRPC call |
 //! | `messages.rs` | receives request messages; [`Messages`]: a stream of them |
-//! | `request_budget.rs` | [`Limits`]: memory of clients' messages |
-//! | `message_budget.rs` | [`MessageBudget`]: memory of members' unfinished messages |
+//! | `request_budget.rs` | [`Limits`]: memory of request messages |
 //! | `response_budget.rs` | memory of responses that clients have not read yet |
 //! | `client_memory.rs` | one client's share of both budgets; [`handle_forwarded`]: clients behind a spare |
 //! | `outgoing.rs` | what is counted and sent at once: a message, [`Fragmented`] ones, or a [`Part`] of one |
@@ -39,7 +38,6 @@ pub mod deadline;
 pub mod grpc;
 mod handler;
 mod hyper_rt;
-mod message_budget;
 mod messages;
 mod outgoing;
 mod protocol_sniff;
@@ -60,8 +58,7 @@ pub use body::Body;
 pub use channel::{Channel, ChannelBody, ChannelOptions, LongLived, ResponseTimeout, was_not_sent};
 use client_memory::ClientMemory;
 pub use client_memory::{handle_forwarded, name_client};
-pub use handler::{Connection, FORWARDED_USER, Handler, Request, RequestBody, Response, Services};
-pub use message_budget::{BudgetedBody, MessageBudget};
+pub use handler::{Connection, FORWARDED_USER, Handler, Request, RequestBody, Response};
 pub use messages::Messages;
 pub use outgoing::{Fragmented, Outgoing, Part};
 pub use request_budget::{Bounds, Limits, UNCOUNTED_BYTES};

@@ -8,6 +8,7 @@
 //! for ever. So one message at a time, the one that waits longest, may exceed the budget. The
 //! others are rejected when they have waited too long.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -74,6 +75,22 @@ impl Limits {
             received: Counter::default(),
             bounds,
         }
+    }
+
+    /// Limits for one caller of our own services, whose messages have at most `message` bytes.
+    /// Four such messages fit: an honest member sends one append, one part of a snapshot and four
+    /// batches of proposals at a time, each far below the limit.
+    pub fn of_one_caller(message: usize) -> Arc<Self> {
+        Arc::new(Self::new(Bounds {
+            message,
+            requests: 4 * message,
+            connection: 4 * message,
+            // A member may be behind a narrow link. Keepalive detects a dead one.
+            receive: Duration::from_secs(600),
+            timeout: Duration::from_secs(3),
+            responses: 2 * super::RESPONSE_BYTES,
+            write_deadline: Duration::from_secs(600),
+        }))
     }
 
     /// The bytes of all messages that have arrived.

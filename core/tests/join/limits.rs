@@ -1,87 +1,62 @@
 //! Limits on a member's resources per caller: a stranger gets very little, another member its
 //! share.
 
-use std::convert::Infallible;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, Full, StreamBody};
+use http::uri::PathAndQuery;
+use quorate::node::access::Services;
+use quorate::proto::etcdserverpb::PutRequest;
 use quorate::proto::join::HelloRequest;
 use quorate::runtime::{self, Stream};
-use quorate::transport::{BudgetedBody, Channel, ChannelOptions, Dial, PEER_MESSAGE_BYTES};
+use quorate::tls::handshake::Peer;
+use quorate::transport::grpc::{Call, Served, Service};
+use quorate::transport::{Channel, ChannelOptions, Dial, PEER_MESSAGE_BYTES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tonic::codegen::BoxFuture;
-use tonic::server::NamedService;
-use tonic::{Code, Status};
-use tower_service::Service;
+use tonic::Code;
+use tonic_prost::ProstCodec;
 
 use super::sockets::{CLUSTER, Members, TIMEOUT, stranger};
 
-/// A service for members. It answers when a message has arrived, and does not look at it.
-#[derive(Clone)]
-pub(super) struct Swallow;
+/// The number of messages that [`Swallow`] has held. Only one test sends such messages.
+static HELD: AtomicUsize = AtomicUsize::new(0);
 
-impl NamedService for Swallow {
-    const NAME: &'static str = "quorate.peer.v1.Peer";
-}
+/// Takes a put at any path. It holds a put with the key `hold` until the caller gives up.
+struct Swallow;
 
-impl Service<http::Request<BudgetedBody>> for Swallow {
-    type Response = http::Response<tonic::body::Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<BudgetedBody>) -> Self::Future {
-        Box::pin(async move {
-            let arrived = request.into_body().collect().await;
-            let status = arrived.map_or_else(|refused| refused, |_| Status::ok(""));
-            Ok(status.into_http())
-        })
+impl Service for Swallow {
+    fn call<'a>(&'a self, _: &'a str, _: &'a Peer, call: Call<'a>) -> Served<'a> {
+        Box::pin(call.unary(|put: PutRequest| async move {
+            if put.key == "hold" {
+                HELD.fetch_add(1, Ordering::SeqCst);
+                std::future::pending::<()>().await;
+            }
+            Ok(())
+        }))
     }
 }
 
-fn request(body: tonic::body::Body) -> http::Request<tonic::body::Body> {
-    let request = http::Request::post("/quorate.peer.v1.Peer/Recall");
-    let request = request.header("content-type", "application/grpc");
-    request.body(body).unwrap()
-}
-
-/// The head of a message of `length` bytes, and the first of them.
-fn beginning(length: usize) -> Vec<u8> {
-    let length = u32::try_from(length).unwrap().to_be_bytes();
-    [&[0], &length[..], &[7]].concat()
-}
-
-/// A call whose message claims `length` bytes and never ends.
-fn unfinished(length: usize) -> http::Request<tonic::body::Body> {
-    let frame = http_body::Frame::data(Bytes::from(beginning(length)));
-    let frames = stream::iter([Ok::<_, Status>(frame)]).chain(stream::pending());
-    request(tonic::body::Body::new(StreamBody::new(frames)))
-}
-
-/// The answer to a message that arrives in several frames.
-async fn answer(channel: &Channel) -> Code {
-    let mut message = beginning(100_000);
-    message.resize(message.len() + 99_999, 7);
-    let body = tonic::body::Body::new(Full::new(Bytes::from(message)));
-    let response = channel.clone().call(request(body)).await.unwrap();
-    let status = Status::from_header_map(response.headers());
-    status.expect("an answer without a message").code()
-}
-
-async fn until_answered(channel: &Channel, code: Code) {
-    for _ in 0..500 {
-        if answer(channel).await == code {
-            return;
-        }
-        runtime::sleep(Duration::from_millis(10)).await;
+pub(super) fn swallowing() -> Services {
+    Services {
+        raft: Box::new(Swallow),
+        membership: Box::new(Swallow),
+        join: Box::new(Swallow),
     }
-    panic!("never {code:?}");
+}
+
+/// Sends a put with a value of `length` bytes. Returns the code of the response.
+async fn send(channel: Channel, key: &'static str, length: usize) -> Code {
+    let put = tonic::Request::new(PutRequest {
+        key: key.into(),
+        value: vec![7; length].into(),
+        ..PutRequest::default()
+    });
+    let path = PathAndQuery::from_static("/quorate.peer.v1.Peer/Recall");
+    let mut client = tonic::client::Grpc::new(channel);
+    let response = client
+        .unary(put, path, ProstCodec::<_, ()>::default())
+        .await;
+    response.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
 fn channel(members: &Members, node: u64) -> Channel {
@@ -96,23 +71,31 @@ fn channel(members: &Members, node: u64) -> Channel {
     Channel::new(members.dial_as(node), options)
 }
 
-/// Without a budget, a member could make others reserve 8 MiB for each of a thousand streams.
+/// Without a budget, a member could make others keep 8 MiB for each of a thousand streams.
 #[tokio::test]
-async fn unfinished_messages_of_a_member_have_a_budget_over_all_its_connections() {
+async fn messages_of_a_member_have_a_budget_over_all_its_connections() {
     let members = Members::introduced().await;
     let greedy = [channel(&members, 0xb), channel(&members, 0xb)];
-    let calls = greedy.iter().cycle().take(4).map(|channel| {
-        let mut channel = channel.clone();
-        runtime::spawn(async move { drop(channel.call(unfinished(PEER_MESSAGE_BYTES)).await) })
-    });
-    let calls: Vec<_> = calls.collect();
-    until_answered(&greedy[0], Code::ResourceExhausted).await;
-    assert_eq!(answer(&greedy[1]).await, Code::ResourceExhausted);
-    assert_eq!(answer(&channel(&members, 0xc)).await, Code::Ok);
+    let mut calls = Vec::new();
+    // Four fill the budget, and one message may exceed it.
+    for channel in greedy.iter().cycle().take(5) {
+        let call = send(channel.clone(), "hold", PEER_MESSAGE_BYTES - 100);
+        calls.push(runtime::spawn(call));
+        let held = async {
+            while HELD.load(Ordering::SeqCst) < calls.len() {
+                runtime::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        runtime::timeout(TIMEOUT * 10, held).await.unwrap();
+    }
+    let one_more = |channel: &Channel| send(channel.clone(), "key", 100_000);
+    let refused = tokio::join!(one_more(&greedy[0]), one_more(&greedy[1]));
+    assert_eq!(refused, (Code::ResourceExhausted, Code::ResourceExhausted));
+    assert_eq!(one_more(&channel(&members, 0xc)).await, Code::Ok);
     for call in calls {
         call.abort();
     }
-    until_answered(&greedy[0], Code::Ok).await;
+    assert_eq!(one_more(&greedy[0]).await, Code::Ok);
 }
 
 /// A connection on which HTTP/2 has begun.

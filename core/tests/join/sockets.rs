@@ -13,9 +13,8 @@ use quorate::join::joiner::{Found, JoinFailure, Wish};
 use quorate::join::service::{Host, JoinService, Known};
 use quorate::join::{Claim, JoinLine, Token, TokenId, signed_answer};
 use quorate::membership::{Address, MemberView, SharedView, Signer};
-use quorate::node::access::AccessControl;
+use quorate::node::access::{AccessControl, Services};
 use quorate::proto::join::join_client::JoinClient;
-use quorate::proto::join::join_server::JoinServer;
 use quorate::proto::join::submit_reply::Outcome;
 use quorate::proto::join::{
     Admitted, HelloRequest, RelayedSubmit, RoleWanted, SubmitReply, SubmitRequest,
@@ -30,12 +29,12 @@ use quorate::tls::peer::stored_hash;
 use quorate::tls::{KeyHash, NodeSubject, PrivateKey, PublicKey};
 use quorate::transport::{
     Channel, ChannelOptions, Connection, Dial, Handler, Http1, JOIN_MESSAGE_BYTES, Request,
-    Response, Secure, ServerOptions, Services, Strangers, Windows, serve,
+    Response, Secure, ServerOptions, Strangers, Windows, serve,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Status;
 
-use super::limits::Swallow;
+use super::limits::swallowing;
 
 pub(super) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -150,13 +149,14 @@ pub(super) async fn cluster() -> Cluster {
         state: Mutex::new((view, Some(stored))),
         unapplied: Mutex::default(),
     });
-    let service = JoinServer::new(JoinService::new(Arc::clone(&leader)))
-        .max_decoding_message_size(JOIN_MESSAGE_BYTES);
+    let join = Box::new(JoinService::new(Arc::clone(&leader)));
     let doors = Arc::new(AccessControl::new(
         shared.clone(),
-        Services::new().and(Swallow),
-        Services::new().and(service),
-        Arc::new(Services::new()),
+        Services {
+            join,
+            ..swallowing()
+        },
+        Arc::new(Silence),
         |_| (),
     ));
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
@@ -480,7 +480,11 @@ async fn a_strangers_name_is_cut_and_escaped_in_the_log() {
         ..SubmitRequest::default()
     };
     let refused = client.submit(long).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::OutOfRange, "{refused:?}");
+    assert_eq!(
+        refused.code(),
+        tonic::Code::ResourceExhausted,
+        "{refused:?}"
+    );
     assert_eq!(log.lines(&["asked to join"]), 1);
 }
 
@@ -578,13 +582,7 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
     let view = SharedView::new(members.view.clone());
     let hosts = [node_dns(CLUSTER, NodeId(victim))];
     let its_tls = members.tls(impostor, view.clone(), &hosts);
-    let doors = AccessControl::new(
-        view,
-        Services::new(),
-        Services::new(),
-        Arc::new(Services::new()),
-        |_| (),
-    );
+    let doors = AccessControl::new(view, swallowing(), Arc::new(Silence), |_| ());
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
     let server = runtime::spawn(async move {

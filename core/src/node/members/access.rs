@@ -27,8 +27,10 @@ use crate::runtime::BoxFuture;
 use crate::tls::PeerIdentity;
 use crate::tls::handshake::{Peer, Purpose};
 use crate::tls::peer::{Standing, judge, judge_api_client, may_lead};
+use crate::transport::grpc::{self, Service};
 use crate::transport::{
-    Connection, Handler, MessageBudget, OWN_SERVICES, Request, Response, Services, handle_forwarded,
+    Connection, Handler, JOIN_MESSAGE_BYTES, Limits, OWN_SERVICES, PEER_MESSAGE_BYTES, Request,
+    Response, handle_forwarded,
 };
 
 /// The calls of a candidate or leader. They change this node's log, its member view and its role.
@@ -91,33 +93,41 @@ fn denied(why: impl std::fmt::Display) -> Status {
     Status::permission_denied(why.to_string())
 }
 
-/// The services behind the peers' port.
+/// Our own services at the peers' port.
+pub struct Services {
+    /// Raft, for members.
+    pub raft: Box<dyn Service>,
+    /// All other calls of members.
+    pub membership: Box<dyn Service>,
+    /// The only service for strangers.
+    pub join: Box<dyn Service>,
+}
+
+/// Lets each caller at the peers' port reach the services that it may use.
 pub struct AccessControl {
     view: SharedView,
-    members: Services,
-    strangers: Services,
+    services: Services,
     etcd: Arc<dyn Handler>,
     /// Called for each authorized call of a member.
     accepted: fn(NodeId),
-    /// The memory of each member's unfinished messages, over all its connections.
-    budgets: Mutex<BTreeMap<NodeId, Arc<MessageBudget>>>,
+    /// The memory of each member's messages, over all its connections. A member that uses up its
+    /// own budget takes nothing from the others.
+    budgets: Mutex<BTreeMap<NodeId, Arc<Limits>>>,
 }
 
 impl AccessControl {
-    /// Combines the services for members, those for strangers, and the etcd API for members that
-    /// forward requests. `accepted` is called for each authorized call of a member.
+    /// Combines our own services with the etcd API for members that forward requests. `accepted`
+    /// is called for each authorized call of a member.
     #[must_use]
     pub fn new(
         view: SharedView,
-        members: Services,
-        strangers: Services,
+        services: Services,
         etcd: Arc<dyn Handler>,
         accepted: fn(NodeId),
     ) -> Self {
         Self {
             view,
-            members,
-            strangers,
+            services,
             etcd,
             accepted,
             budgets: Mutex::default(),
@@ -125,19 +135,24 @@ impl AccessControl {
     }
 
     /// The budget that all connections of `node` share.
-    fn budget(&self, node: NodeId) -> Arc<MessageBudget> {
+    fn budget(&self, node: NodeId) -> Arc<Limits> {
         let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(budget) = budgets.get(&node) {
             return Arc::clone(budget);
         }
         // An unused budget equals a new one.
         budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
-        Arc::clone(budgets.entry(node).or_default())
+        let budget = Limits::of_one_caller(PEER_MESSAGE_BYTES);
+        Arc::clone(budgets.entry(node).or_insert(budget))
     }
 
     async fn route(self: Arc<Self>, connection: Arc<Connection>, request: Request) -> Response {
         let node = match &connection.peer {
-            Peer::Stranger { .. } => return self.strangers.call(connection, request, None).await,
+            Peer::Stranger { .. } => {
+                // The listener limits the number of calls of strangers.
+                let limits = Limits::of_one_caller(JOIN_MESSAGE_BYTES);
+                return grpc::serve(&*self.services.join, limits, &connection, request).await;
+            }
             Peer::Client { .. } | Peer::NodeAsClient(_) => {
                 return denied("this port is not for clients").into_http();
             }
@@ -155,12 +170,12 @@ impl AccessControl {
             }
         };
         (self.accepted)(node);
-        if request.uri().path().starts_with(OWN_SERVICES) {
-            let budget = self.budget(node);
-            self.members.call(connection, request, Some(budget)).await
-        } else {
-            handle_forwarded(Arc::clone(&self.etcd), &connection, request).await
-        }
+        let service = match request.uri().path() {
+            path if path.starts_with("/quorate.peer.") => &self.services.raft,
+            path if path.starts_with(OWN_SERVICES) => &self.services.membership,
+            _ => return handle_forwarded(Arc::clone(&self.etcd), &connection, request).await,
+        };
+        grpc::serve(&**service, self.budget(node), &connection, request).await
     }
 }
 
@@ -290,17 +305,29 @@ mod tests {
         }
     }
 
+    struct Unused;
+
+    impl Service for Unused {
+        fn call<'a>(&'a self, _: &'a str, _: &'a Peer, _: grpc::Call<'a>) -> grpc::Served<'a> {
+            unreachable!("no call is made")
+        }
+    }
+
+    impl Handler for Unused {
+        fn handle(self: Arc<Self>, _: Arc<Connection>, _: Request) -> BoxFuture<'static, Response> {
+            unreachable!("no call is made")
+        }
+    }
+
     #[test]
     fn all_connections_of_a_member_share_one_budget() {
-        let etcd = Arc::new(Services::new());
-        let services = || Services::new();
-        let access = AccessControl::new(
-            SharedView::new(behind()),
-            services(),
-            services(),
-            etcd,
-            |_| (),
-        );
+        let services = Services {
+            raft: Box::new(Unused),
+            membership: Box::new(Unused),
+            join: Box::new(Unused),
+        };
+        let view = SharedView::new(behind());
+        let access = AccessControl::new(view, services, Arc::new(Unused), |_| ());
         let budget = access.budget(NodeId(1));
         assert!(Arc::ptr_eq(&budget, &access.budget(NodeId(1))));
         drop(access.budget(NodeId(2)));

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::join::TokenId;
 use crate::join::token::LONGEST_LIFE;
 use crate::node::{Invitation, InviteError, NodeHandle};
-use crate::proto::admin::admin_server::Admin;
 use crate::proto::admin::{
     AddNodeReply, AddNodeRequest, ClientCertificate, ClientCertificateRequest, DisableAuthRequest,
     Done, LeaveRequest, ListTokensReply, ListTokensRequest, RemoveNodeRequest, RevokeTokenRequest,
@@ -17,6 +16,8 @@ use crate::proto::admin::{
 use crate::proto::join::RoleWanted;
 use crate::proto::store::{AuthDisable, Token, command::Body};
 use crate::raft::proposer::ProposeError;
+use crate::tls::handshake::Peer;
+use crate::transport::grpc::{Call, Served, Service, unknown_method};
 
 /// The most uses of a token. This is more nodes than a cluster has.
 const MOST_USES: u32 = 1_000;
@@ -34,21 +35,40 @@ impl AdminService {
     }
 }
 
-#[tonic::async_trait]
-impl Admin for AdminService {
-    async fn status(
-        &self,
-        _request: Request<StatusRequest>,
-    ) -> Result<Response<StatusReply>, Status> {
-        self.node.status.status().await.map(Response::new)
+impl Service for AdminService {
+    fn call<'a>(&'a self, path: &'a str, _: &'a Peer, call: Call<'a>) -> Served<'a> {
+        Box::pin(async move {
+            match path {
+                "/quorate.admin.v1.Admin/Status" => call.unary(|it| self.status(it)).await,
+                "/quorate.admin.v1.Admin/AddNode" => call.unary(|it| self.add_node(it)).await,
+                "/quorate.admin.v1.Admin/ListTokens" => call.unary(|it| self.list_tokens(it)).await,
+                "/quorate.admin.v1.Admin/RemoveNode" => call.unary(|it| self.remove_node(it)).await,
+                "/quorate.admin.v1.Admin/IssueClientCertificate" => {
+                    call.unary(|it| self.issue_client_certificate(it)).await
+                }
+                "/quorate.admin.v1.Admin/Leave" => call.unary(|it| self.leave(it)).await,
+                "/quorate.admin.v1.Admin/SetFailureDomain" => {
+                    call.unary(|it| self.set_failure_domain(it)).await
+                }
+                "/quorate.admin.v1.Admin/DisableAuth" => {
+                    call.unary(|it| self.disable_auth(it)).await
+                }
+                "/quorate.admin.v1.Admin/RevokeToken" => {
+                    call.unary(|it| self.revoke_token(it)).await
+                }
+                _ => Err(unknown_method(path)),
+            }
+        })
+    }
+}
+
+impl AdminService {
+    async fn status(&self, _: StatusRequest) -> Result<StatusReply, Status> {
+        self.node.status.status().await
     }
 
-    async fn add_node(
-        &self,
-        request: Request<AddNodeRequest>,
-    ) -> Result<Response<AddNodeReply>, Status> {
+    async fn add_node(&self, asked: AddNodeRequest) -> Result<AddNodeReply, Status> {
         self.node.context.refuse_as_spare()?;
-        let asked = request.into_inner();
         let ttl = Duration::from_millis(asked.ttl_ms);
         if ttl.is_zero() || ttl > LONGEST_LIFE {
             return Err(Status::invalid_argument(
@@ -77,98 +97,75 @@ impl Admin for AdminService {
             .map_err(refusal)?;
         let alternatives = line.addresses.iter();
         let alternatives = alternatives.map(|address| line.only(address).encode());
-        Ok(Response::new(AddNodeReply {
+        Ok(AddNodeReply {
             line: line.encode(),
             token_id: line.token.id().to_string(),
             expires_at_ms: token.expires_at_ms,
             uses: token.uses_left,
             alternatives: alternatives.collect(),
             addresses: line.addresses.iter().map(ToString::to_string).collect(),
-        }))
+        })
     }
 
-    async fn list_tokens(
-        &self,
-        _request: Request<ListTokensRequest>,
-    ) -> Result<Response<ListTokensReply>, Status> {
+    async fn list_tokens(&self, _: ListTokensRequest) -> Result<ListTokensReply, Status> {
         self.node.context.refuse_as_spare()?;
         let tokens = self.node.admission.tokens();
         let tokens = tokens.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(ListTokensReply {
+        Ok(ListTokensReply {
             tokens: tokens.into_iter().map(entry).collect(),
-        }))
+        })
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<RemoveNodeRequest>,
-    ) -> Result<Response<Done>, Status> {
-        self.node
-            .changes
-            .remove(request.into_inner())
-            .await
-            .map(Response::new)
+    async fn remove_node(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
+        self.node.changes.remove(request).await
     }
 
     async fn issue_client_certificate(
         &self,
-        request: Request<ClientCertificateRequest>,
-    ) -> Result<Response<ClientCertificate>, Status> {
-        self.node
-            .certificates
-            .issue_for_client(request.into_inner())
-            .await
-            .map(Response::new)
+        request: ClientCertificateRequest,
+    ) -> Result<ClientCertificate, Status> {
+        self.node.certificates.issue_for_client(request).await
     }
 
-    async fn leave(&self, _request: Request<LeaveRequest>) -> Result<Response<Done>, Status> {
-        self.node.changes.leave().await.map(Response::new)
+    async fn leave(&self, _: LeaveRequest) -> Result<Done, Status> {
+        self.node.changes.leave().await
     }
 
-    async fn set_failure_domain(
-        &self,
-        request: Request<SetFailureDomainRequest>,
-    ) -> Result<Response<Done>, Status> {
-        let domain = request.into_inner().failure_domain;
+    async fn set_failure_domain(&self, request: SetFailureDomainRequest) -> Result<Done, Status> {
+        let domain = request.failure_domain;
         let changes = &self.node.changes;
         changes.set_failure_domain(domain.clone()).await?;
-        Ok(Response::new(Done {
+        Ok(Done {
             text: format!("this node's failure domain is {domain:?} from now on"),
-        }))
+        })
     }
 
     /// A caller that may open the admin socket may also read the database, so no password is
     /// required.
-    async fn disable_auth(
-        &self,
-        _request: Request<DisableAuthRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn disable_auth(&self, _: DisableAuthRequest) -> Result<Done, Status> {
         self.node.context.refuse_as_spare()?;
         let disable = Body::AuthDisable(AuthDisable { by_operator: true });
         let disabled = self.node.replica().command(disable).await;
         disabled.map_err(|error| refusal(error.into()))?;
-        Ok(Response::new(Done {
+        Ok(Done {
             text: "authentication is off: every client may do everything. Give root a new password with `etcdctl user passwd root`, then run \
                    `etcdctl auth enable`"
                 .to_owned(),
-        }))
+        })
     }
 
-    async fn revoke_token(
-        &self,
-        request: Request<RevokeTokenRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn revoke_token(&self, request: RevokeTokenRequest) -> Result<Done, Status> {
         self.node.context.refuse_as_spare()?;
-        let typed = request.into_inner().id;
+        let typed = request.id;
         let id = TokenId::parse(&typed).ok_or_else(|| {
             Status::invalid_argument(format!(
                 "{typed:?} is not a token's id: 16 hexadecimal digits"
             ))
         })?;
         self.node.admission.revoke(id).await.map_err(refusal)?;
-        Ok(Response::new(Done {
+        Ok(Done {
             text: format!("token {id} is revoked"),
-        }))
+        })
     }
 }
 

@@ -3,22 +3,24 @@
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
+use crate::ids::NodeId;
 use crate::join::service::decide_relayed;
 use crate::node::handle::NodeHandle;
 use crate::proto::admin::{
     ClientCertificate, ClientCertificateRequest, Done, RemoveNodeRequest, StatusReply,
     StatusRequest,
 };
-use crate::proto::join::membership_server::Membership;
 use crate::proto::join::{
     Described, Description, MemberView, ProbeRequest, ProbeResponse, RelayedSubmit, RenewReply,
     RenewRequest, SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
 };
 use crate::raft::rpc_server::sender;
 use crate::runtime::{fails, fault_point};
+use crate::tls::handshake::Peer;
 use crate::tls::{Authority, PrivateKey};
+use crate::transport::grpc::{Call, Served, Service, unknown_method};
 
 /// The service of one node.
 pub(crate) struct MembershipService {
@@ -71,90 +73,96 @@ impl MembershipService {
     }
 }
 
-#[tonic::async_trait]
-impl Membership for MembershipService {
-    async fn relay(
-        &self,
-        request: Request<RelayedSubmit>,
-    ) -> Result<Response<SubmitReply>, Status> {
-        let relayed = request.into_inner();
-        let reply = decide_relayed(&*self.node.admission, relayed).await;
-        Ok(Response::new(reply))
+impl Service for MembershipService {
+    fn call<'a>(&'a self, path: &'a str, peer: &'a Peer, call: Call<'a>) -> Served<'a> {
+        Box::pin(async move {
+            let from = sender(peer)?;
+            match path {
+                "/quorate.join.v1.Membership/Relay" => call.unary(|it| self.relay(it)).await,
+                "/quorate.join.v1.Membership/Renew" => call.unary(|it| self.renew(from, it)).await,
+                "/quorate.join.v1.Membership/Show" => call.unary(|it| self.show(it)).await,
+                "/quorate.join.v1.Membership/Status" => call.unary(|it| self.status(it)).await,
+                "/quorate.join.v1.Membership/Remove" => call.unary(|it| self.remove(it)).await,
+                "/quorate.join.v1.Membership/IssueClientCertificate" => {
+                    call.unary(|it| self.issue_client_certificate(it)).await
+                }
+                "/quorate.join.v1.Membership/Describe" => {
+                    call.unary(|it| self.describe(from, it)).await
+                }
+                "/quorate.join.v1.Membership/Probe" => call.unary(|it| self.probe(from, it)).await,
+                "/quorate.join.v1.Membership/HandOverSigner" => {
+                    call.unary(|it| self.hand_over_signer(from, it)).await
+                }
+                _ => Err(unknown_method(path)),
+            }
+        })
+    }
+}
+
+impl MembershipService {
+    async fn relay(&self, relayed: RelayedSubmit) -> Result<SubmitReply, Status> {
+        Ok(decide_relayed(&*self.node.admission, relayed).await)
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
-        let from = sender(&request)?;
-        let csr = &request.get_ref().csr;
-        let certificate = self.node.certificates.issue_again(from, csr)?;
-        Ok(Response::new(RenewReply {
+    async fn renew(&self, from: NodeId, request: RenewRequest) -> Result<RenewReply, Status> {
+        let certificate = self.node.certificates.issue_again(from, &request.csr)?;
+        Ok(RenewReply {
             certificate: certificate.into(),
-        }))
+        })
     }
 
-    async fn show(&self, request: Request<MemberView>) -> Result<Response<ViewTaken>, Status> {
-        let view = crate::membership::MemberView::from_message(request.into_inner())
+    async fn show(&self, request: MemberView) -> Result<ViewTaken, Status> {
+        let view = crate::membership::MemberView::from_message(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         if fails!("buggify/view.not-taken") {
             return Err(Status::unavailable("as the run asks for"));
         }
         self.node.context.members.take(view);
         fault_point!("buggify/view.taken");
-        Ok(Response::new(ViewTaken {
+        Ok(ViewTaken {
             holds_log: self.node.role.may_hold_log(),
-        }))
+        })
     }
 
-    async fn status(
-        &self,
-        _request: Request<StatusRequest>,
-    ) -> Result<Response<StatusReply>, Status> {
+    async fn status(&self, _: StatusRequest) -> Result<StatusReply, Status> {
         // A node that has just stopped leading must not forward the request, which could loop.
         let status = self.node.status.latest_reply();
-        let status = status.ok_or_else(|| Status::unavailable("this node does not lead"))?;
-        Ok(Response::new(status))
+        status.ok_or_else(|| Status::unavailable("this node does not lead"))
     }
 
-    async fn remove(&self, request: Request<RemoveNodeRequest>) -> Result<Response<Done>, Status> {
+    async fn remove(&self, request: RemoveNodeRequest) -> Result<Done, Status> {
         self.refuse_unless_leading()?;
-        let removed = self.node.changes.remove_here(request.into_inner()).await;
-        removed.map(Response::new)
+        self.node.changes.remove_here(request).await
     }
 
     async fn issue_client_certificate(
         &self,
-        request: Request<ClientCertificateRequest>,
-    ) -> Result<Response<ClientCertificate>, Status> {
-        self.node
-            .certificates
-            .issue_for_client_here(request.get_ref())
-            .map(Response::new)
+        request: ClientCertificateRequest,
+    ) -> Result<ClientCertificate, Status> {
+        self.node.certificates.issue_for_client_here(&request)
     }
 
-    async fn describe(&self, request: Request<Description>) -> Result<Response<Described>, Status> {
-        let from = sender(&request)?;
+    async fn describe(&self, from: NodeId, request: Description) -> Result<Described, Status> {
         self.refuse_unless_leading()?;
-        let described = self.node.changes.describe_here(from, request.into_inner());
+        let described = self.node.changes.describe_here(from, request);
         described.await?;
-        Ok(Response::new(Described {}))
+        Ok(Described {})
     }
 
-    async fn probe(
-        &self,
-        request: Request<ProbeRequest>,
-    ) -> Result<Response<ProbeResponse>, Status> {
-        let (from, leader) = (sender(&request)?, &self.node.context.leader);
-        Ok(Response::new(leader.respond(from, request.get_ref())))
+    async fn probe(&self, from: NodeId, request: ProbeRequest) -> Result<ProbeResponse, Status> {
+        let leader = &self.node.context.leader;
+        Ok(leader.respond(from, &request))
     }
 
     async fn hand_over_signer(
         &self,
-        request: Request<SignerHandOver>,
-    ) -> Result<Response<SignerTaken>, Status> {
-        let from = sender(&request)?;
-        if self.take_signing_key(request.get_ref()).await? {
+        from: NodeId,
+        request: SignerHandOver,
+    ) -> Result<SignerTaken, Status> {
+        if self.take_signing_key(&request).await? {
             let from = self.node.replica().peers().name(from);
             tracing::info!(from, "the cluster's signing key was taken over");
         }
-        Ok(Response::new(SignerTaken {}))
+        Ok(SignerTaken {})
     }
 }

@@ -122,85 +122,18 @@ async fn dial_that_never_ends_is_given_up() {
 }
 
 #[tokio::test]
-async fn generated_clients_and_servers_work_over_it() {
-    use crate::proto::etcdserverpb::cluster_client::ClusterClient;
-    use crate::proto::etcdserverpb::cluster_server::{Cluster, ClusterServer};
-    use crate::proto::etcdserverpb::*;
+async fn generated_clients_work_over_it() {
+    use crate::proto::etcdserverpb::RangeRequest;
+    use crate::proto::etcdserverpb::kv_client::KvClient;
 
-    struct Members;
-
-    #[tonic::async_trait]
-    impl Cluster for Members {
-        async fn member_list(
-            &self,
-            request: tonic::Request<MemberListRequest>,
-        ) -> Result<tonic::Response<MemberListResponse>, Status> {
-            let connection = request.extensions().get::<Arc<Connection>>();
-            let name = connection.expect("the connection is known").remote.clone();
-            let member = Member {
-                name,
-                ..Member::default()
-            };
-            Ok(tonic::Response::new(MemberListResponse {
-                header: None,
-                members: vec![member],
-            }))
-        }
-        async fn member_add(
-            &self,
-            _: tonic::Request<MemberAddRequest>,
-        ) -> Result<tonic::Response<MemberAddResponse>, Status> {
-            Err(Status::failed_precondition("full"))
-        }
-        async fn member_remove(
-            &self,
-            _: tonic::Request<MemberRemoveRequest>,
-        ) -> Result<tonic::Response<MemberRemoveResponse>, Status> {
-            Err(Status::unimplemented(""))
-        }
-        async fn member_update(
-            &self,
-            _: tonic::Request<MemberUpdateRequest>,
-        ) -> Result<tonic::Response<MemberUpdateResponse>, Status> {
-            Err(Status::unimplemented(""))
-        }
-        async fn member_promote(
-            &self,
-            _: tonic::Request<MemberPromoteRequest>,
-        ) -> Result<tonic::Response<MemberPromoteResponse>, Status> {
-            Err(Status::unimplemented(""))
-        }
-    }
-
-    let listener = runtime::listen("127.0.0.1:0").await.unwrap();
-    let address = listener.local_address();
-    let services = Arc::new(Services::new().and(ClusterServer::new(Members)));
-    let serving = runtime::spawn(serve(
-        listener,
-        Secure::Plain,
-        services,
-        options(),
-        Box::pin(std::future::pending()),
-    ));
-    let channel = Channel::new(PlainDial::new(address), channel_options());
-    let mut client = ClusterClient::new(channel.clone());
-    let list = client
-        .member_list(MemberListRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    assert!(list.members[0].name.starts_with("127.0.0.1:"));
-    let full = client
-        .member_add(MemberAddRequest::default())
-        .await
-        .unwrap_err();
+    let server = TestServer::start(options()).await;
+    let mut client = KvClient::new(channel(&server));
+    let echoed = client.put(put(b"value")).await.unwrap().into_inner();
+    assert_eq!(echoed.prev_kv.unwrap().value, "value");
+    let status = client.range(RangeRequest::default()).await.unwrap_err();
+    let text = "unknown service or method /etcdserverpb.KV/Range";
     assert_eq!(
-        (full.code(), full.message()),
-        (Code::FailedPrecondition, "full")
+        (status.code(), status.message()),
+        (Code::Unimplemented, text)
     );
-    let status = send(&channel, request("/etcdserverpb.KV/Put", vec![]))
-        .await
-        .unwrap_err();
-    assert_eq!(status.code(), Code::Unimplemented);
-    serving.abort();
 }

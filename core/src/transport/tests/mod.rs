@@ -105,7 +105,7 @@ impl Handler for Echo {
                 ..PutResponse::default()
             };
             let served = match path.as_str() {
-                ECHO => {
+                ECHO | "/etcdserverpb.KV/Put" => {
                     self.echoing.fetch_add(1, Ordering::SeqCst);
                     call.unary(async |put| Ok(echo(put))).await
                 }

@@ -13,9 +13,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate::node::NodeHandle;
 use quorate::node::admin_service::AdminService;
-use quorate::proto::admin::admin_server::AdminServer;
 use quorate::tls::handshake::Peer;
-use quorate::transport::{Connection, Handler, RequestBody, Services};
+use quorate::transport::{Connection, Limits, RequestBody, grpc};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
@@ -34,10 +33,7 @@ const CONNECTION_LIFE: Duration = Duration::from_secs(120);
 pub(crate) fn serve(data_dir: &Path, node: Arc<NodeHandle>) -> Result<(), Failure> {
     let path = SocketPath::make(data_dir).context(Exit::DataDirectory, "the admin directory")?;
     let listener = listen(&path).context(Exit::DataDirectory, path.shown())?;
-    let service =
-        AdminServer::new(AdminService::new(node)).max_decoding_message_size(MESSAGE_BYTES);
-    let services = Arc::new(Services::new().and(service));
-    tokio::spawn(accept(listener, services));
+    tokio::spawn(accept(listener, Arc::new(AdminService::new(node))));
     Ok(())
 }
 
@@ -60,15 +56,15 @@ fn listen(path: &SocketPath) -> io::Result<UnixListener> {
     }
 }
 
-async fn accept(listener: UnixListener, services: Arc<Services>) {
+async fn accept(listener: UnixListener, admin: Arc<AdminService>) {
     let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
     loop {
         let place = Arc::clone(&places).acquire_owned().await;
         match listener.accept().await {
             Ok((stream, _)) if is_ours(&stream) => {
-                let services = Arc::clone(&services);
+                let admin = Arc::clone(&admin);
                 tokio::spawn(async move {
-                    let served = tokio::time::timeout(CONNECTION_LIFE, converse(stream, services));
+                    let served = tokio::time::timeout(CONNECTION_LIFE, converse(stream, admin));
                     drop(served.await);
                     drop(place);
                 });
@@ -90,12 +86,13 @@ fn is_ours(stream: &UnixStream) -> bool {
         .is_ok_and(|peer| peer.uid() == own || peer.uid() == 0)
 }
 
-async fn converse(stream: UnixStream, services: Arc<Services>) {
+async fn converse(stream: UnixStream, admin: Arc<AdminService>) {
     let connection = Arc::new(Connection::new("admin".to_owned(), Peer::ANONYMOUS));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let request = request.map(RequestBody::new);
-        let response = Arc::clone(&services).handle(Arc::clone(&connection), request);
-        async move { Ok::<_, Infallible>(response.await) }
+        let (admin, connection) = (Arc::clone(&admin), Arc::clone(&connection));
+        let limits = Limits::of_one_caller(MESSAGE_BYTES);
+        async move { Ok::<_, Infallible>(grpc::serve(&*admin, limits, &connection, request).await) }
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
