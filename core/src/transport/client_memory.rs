@@ -20,6 +20,7 @@ use tonic::Status;
 use super::grpc::error_trailers;
 use super::response_budget::Pool;
 use super::{Body, Connection, Handler, Request, Response, UNCOUNTED_BYTES, lock};
+use crate::runtime;
 
 /// The header in which a spare tells its clients apart, by a number for each connection. A spare
 /// that lies gains no more than a client with many connections.
@@ -34,7 +35,10 @@ pub(super) struct ClientMemory {
     /// The share for responses.
     pub(super) responses: Arc<OnceLock<Arc<Pool>>>,
     /// On a spare's connection: the share for responses of each of the spare's clients.
-    forwarded: Mutex<BTreeMap<u32, Weak<OnceLock<Arc<Pool>>>>>,
+    forwarded: Mutex<BTreeMap<u64, Weak<OnceLock<Arc<Pool>>>>>,
+    /// On a spare: the number by which it names this client. All clients of a Unix socket have the
+    /// same address.
+    number: OnceLock<u64>,
     /// Tells the connection to end.
     pub(super) cut: Notify,
     /// For a forwarded call: its response, which ends instead of the connection.
@@ -60,7 +64,7 @@ impl ClientMemory {
     }
 
     /// The share for responses of one of the clients behind this connection.
-    fn share_of(&self, client: u32) -> Arc<OnceLock<Arc<Pool>>> {
+    fn share_of(&self, client: u64) -> Arc<OnceLock<Arc<Pool>>> {
         let mut clients = lock(&self.forwarded);
         let known = clients.get(&client).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
@@ -74,11 +78,11 @@ impl ClientMemory {
 
 /// Names the client of a request that a spare forwards.
 pub fn name_client(headers: &mut HeaderMap, connection: &Connection) {
-    let number = crc32fast::hash(connection.remote.as_bytes());
-    headers.insert(FORWARDED_CLIENT, number.into());
+    let number = connection.memory.number.get_or_init(runtime::random);
+    headers.insert(FORWARDED_CLIENT, (*number).into());
 }
 
-fn named_client(headers: &HeaderMap) -> Option<u32> {
+fn named_client(headers: &HeaderMap) -> Option<u64> {
     headers.get(FORWARDED_CLIENT)?.to_str().ok()?.parse().ok()
 }
 

@@ -45,7 +45,6 @@ const MAX_DEADLINES: u32 = 4;
 pub(super) struct ResponseBudget {
     shared: Arc<Pool>,
     client_cap: usize,
-    write_deadline: Duration,
     /// Numbers the responses in the order in which they got memory.
     next_number: AtomicU64,
     /// The bytes of all responses that were encoded.
@@ -58,11 +57,12 @@ pub(super) struct Pool {
     free: Arc<Semaphore>,
     /// The bytes that may still join the queue.
     queue: Semaphore,
+    write_deadline: Duration,
     /// The responses that have memory and were not revoked, by their numbers.
     holders: Mutex<BTreeMap<u64, Holder>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Holder {
     bytes: u32,
     due: Instant,
@@ -72,9 +72,8 @@ struct Holder {
 impl ResponseBudget {
     pub(super) fn new(bounds: &Bounds) -> Self {
         Self {
-            shared: Pool::new(bounds.responses),
+            shared: Pool::new(bounds.responses, bounds.write_deadline),
             client_cap: bounds.responses / 2,
-            write_deadline: bounds.write_deadline,
             next_number: AtomicU64::new(0),
             sent: Counter::default(),
         }
@@ -115,19 +114,27 @@ impl ResponseBudget {
     /// share counts as the whole share.
     async fn reserve(&self, length: usize, client: &Arc<ClientMemory>) -> Option<Counted> {
         let bytes = u32::try_from(length.min(self.client_cap)).ok()?;
-        let own = client.responses.get_or_init(|| Pool::new(self.client_cap));
-        let _own_place = own.queue.try_acquire_many(bytes).ok()?;
-        let _place = self.shared.queue.try_acquire_many(bytes).ok()?;
-        let own_permit = own.acquire(bytes, self.write_deadline).await?;
-        let permit = self.shared.acquire(bytes, self.write_deadline).await?;
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let holder = Holder {
-            bytes,
-            due: runtime::now() + self.write_deadline,
-            client: Arc::clone(client),
+        let own = client.responses.get_or_init(|| {
+            // A client that waits only for itself may read more slowly.
+            Pool::new(self.client_cap, self.shared.write_deadline * 2)
+        });
+        let free = |pool: &Pool| Arc::clone(&pool.free).try_acquire_many_owned(bytes).ok();
+        let (own_permit, permit) = match free(own).zip(free(&self.shared)) {
+            Some(permits) => permits,
+            None => {
+                let _own_place = own.queue.try_acquire_many(bytes).ok()?;
+                let _place = self.shared.queue.try_acquire_many(bytes).ok()?;
+                (own.acquire(bytes).await?, self.shared.acquire(bytes).await?)
+            }
         };
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let permits = [(own, own_permit), (&self.shared, permit)].map(|(pool, permit)| {
-            lock(&pool.holders).insert(number, holder.clone());
+            let holder = Holder {
+                bytes,
+                due: runtime::now() + pool.write_deadline,
+                client: Arc::clone(client),
+            };
+            lock(&pool.holders).insert(number, holder);
             (Arc::clone(pool), permit)
         });
         Some(Counted {
@@ -139,19 +146,20 @@ impl ResponseBudget {
 }
 
 impl Pool {
-    fn new(bytes: usize) -> Arc<Self> {
+    fn new(bytes: usize, write_deadline: Duration) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(bytes)),
             queue: Semaphore::new(bytes),
+            write_deadline,
             holders: Mutex::default(),
         })
     }
 
     /// Waits for `bytes`. The waiting responses enforce the deadline, so an idle node has no timer.
-    async fn acquire(&self, bytes: u32, write_deadline: Duration) -> Option<OwnedSemaphorePermit> {
+    async fn acquire(&self, bytes: u32) -> Option<OwnedSemaphorePermit> {
         let mut permit = pin!(Arc::clone(&self.free).acquire_many_owned(bytes));
         for _ in 0..MAX_DEADLINES * CHECKS_PER_DEADLINE {
-            match within(Some(write_deadline / CHECKS_PER_DEADLINE), &mut permit).await {
+            match within(Some(self.write_deadline / CHECKS_PER_DEADLINE), &mut permit).await {
                 Ok(permit) => return permit.ok(),
                 Err(_elapsed) => self.revoke_overdue(bytes),
             }

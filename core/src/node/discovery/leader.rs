@@ -111,7 +111,9 @@ impl Leader {
                 if probed.is_none_or(|at| runtime::now() - at >= STALL) {
                     let voters = self.replica.peers().view().voters();
                     let timeout = self.replica.timing().election().1;
-                    self.probe(voters.into_iter().collect(), timeout).await;
+                    let claims = self.probe(voters.into_iter().collect(), timeout).await;
+                    let view = self.replica.peers().view();
+                    self.table().confirm(self.me(), &view, &claims);
                     *probed = Some(runtime::now());
                 }
                 let local = self.local();
@@ -128,11 +130,13 @@ impl Leader {
     pub(crate) async fn search(&self) {
         let holders = self.replica.peers().view().holders(self.me());
         let timeout = self.replica.timing().request_timeout();
-        self.probe(holders, timeout).await;
+        let claims = self.probe(holders, timeout).await;
+        let view = self.replica.peers().view();
+        self.table().record(self.me(), &view, &claims);
     }
 
-    /// Sends one round of probes and records the responses.
-    async fn probe(&self, nodes: Vec<NodeId>, timeout: Duration) {
+    /// Sends one round of probes, and learns the addresses in the responses.
+    async fn probe(&self, nodes: Vec<NodeId>, timeout: Duration) -> Vec<Claim> {
         let peers = self.replica.peers();
         let others = nodes.into_iter().filter(|node| *node != self.me());
         let probes = others.map(|from| async move {
@@ -144,8 +148,7 @@ impl Leader {
             let (term, leader) = (response.term, NodeId(response.leader));
             Some(Claim { term, leader, from })
         });
-        let claims: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
-        self.table().record(self.me(), &peers.view(), &claims);
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Responds to a probe of the member `from`. The response repeats no claim of another member,

@@ -47,15 +47,15 @@ impl LeaderTable {
     ///
     /// A round replaces claims of any term, so that a false term does not outlast its liar.
     pub(super) fn record(&mut self, me: NodeId, view: &MemberView, claims: &[Claim]) {
-        let voters = view.voters();
-        let believed = claims
-            .iter()
-            .filter(|claim| voters.contains(&claim.from))
-            .filter(|claim| claim.leader != NodeId(0) && claim.leader != me)
-            .map(|claim| (*claim, view.index));
-        self.named = believed.clone().max().or(self.named);
-        let confirmed = believed.filter(|(claim, _)| claim.leader == claim.from);
-        self.confirmed = confirmed.max();
+        self.named = believed(me, view, claims).max().or(self.named);
+        self.confirm(me, view, claims);
+    }
+
+    /// Records a round for [`confirmed`](Self::confirmed) alone. No later round follows one for a
+    /// stalled disk, so its claims must not decide where other calls go.
+    pub(super) fn confirm(&mut self, me: NodeId, view: &MemberView, claims: &[Claim]) {
+        let own = believed(me, view, claims).filter(|(claim, _)| claim.leader == claim.from);
+        self.confirmed = own.max();
     }
 
     /// The most likely leader. A voter may name a leader that this node has as a spare.
@@ -67,6 +67,20 @@ impl LeaderTable {
     pub(super) fn confirmed(&self, local: Local) -> Option<NodeId> {
         local.overruled_by(self.confirmed)
     }
+}
+
+/// The claims of voters that name another node than `me`, each with the index of `view`.
+fn believed(
+    me: NodeId,
+    view: &MemberView,
+    claims: &[Claim],
+) -> impl Iterator<Item = (Claim, LogIndex)> {
+    let voters = view.voters();
+    claims
+        .iter()
+        .filter(move |claim| voters.contains(&claim.from))
+        .filter(move |claim| claim.leader != NodeId(0) && claim.leader != me)
+        .map(|claim| (*claim, view.index))
 }
 
 impl Local {
@@ -160,6 +174,14 @@ pub(super) mod tests {
     fn claims_of_other_roles_and_claims_without_another_leader_do_not_count() {
         let table = after(&[&[(4, 4, 9), (5, 5, 9), (6, 6, 9), (2, 0, 9), (3, 1, 9)]]);
         assert_eq!(found(&table), [None, None]);
+    }
+
+    #[test]
+    fn a_lie_during_a_stall_does_not_redirect_the_calls_of_a_leader() {
+        let (term, leader, from) = (u64::MAX, NodeId(3), NodeId(3));
+        let mut table = LeaderTable::default();
+        table.confirm(NodeId(1), &view(), &[Claim { term, leader, from }]);
+        assert_eq!(table.leader(local(Some(1), Some(4), 70)), Some(NodeId(1)));
     }
 
     #[test]

@@ -71,6 +71,15 @@ async fn one_client_that_never_reads_delays_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn full_queue_refuses_no_response_that_finds_memory() {
+    let budget = budget(FAR);
+    let clients: [Arc<ClientMemory>; 2] = Default::default();
+    let _held = clients.each_ref().map(|client| holds(&budget, 1, client));
+    let _waiting = clients.each_ref().map(|client| waits(&budget, CAP, client));
+    holds(&budget, CAP, &Arc::default());
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_response_does_not_overtake_a_large_one() {
     let budget = budget(FAR);
     let first = holds(&budget, 1_500, &Arc::default());
