@@ -7,6 +7,7 @@ mod files;
 mod nights;
 mod pages;
 mod scenarios;
+mod traffic;
 
 #[test]
 fn readme_shows_the_example() {

@@ -1,0 +1,185 @@
+//! Bugs that the node has had, each with the requests and the fault that show it. The judge has to
+//! find the bug while it is planted, and has to pass the same run without it.
+
+use std::sync::Arc;
+
+use quorate::raft::config::Timing;
+use quorate::runtime::buggify;
+use quorate_jepsen_style::check::{Report, Verdict};
+use quorate_scenarios::calm::Calm;
+use quorate_scenarios::traffic::{Endpoint, Kind, Limits, Settings, Target, Traffic};
+use quorate_scenarios::workload::Span;
+use quorate_sim::cluster::client_address;
+use quorate_sim::faults::MemberChange;
+use quorate_sim::prelude::*;
+
+const CLIENTS: HostId = HostId::new(200);
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Three nodes and one machine in reserve, with traffic.
+struct Story {
+    requests: &'static [Kind],
+    seconds: u64,
+    /// The fault at the beginning.
+    fault: Option<fn(&mut Cluster<'_, Madsim>)>,
+}
+
+impl Story {
+    fn of(requests: &'static [Kind], seconds: u64) -> Self {
+        Self {
+            requests,
+            seconds,
+            fault: None,
+        }
+    }
+
+    fn judged(&self, seed: u64, bug: &str) -> Report {
+        // Slow links widen the moments in which nodes disagree.
+        let options = Options {
+            reserve: 1,
+            delay_least: Duration::from_millis(5),
+            delay_most: Duration::from_millis(15),
+            ..Options::none(3)
+        };
+        let limits = vec![
+            ("limit/password.cost", 4),
+            ("limit/token.seconds", 2),
+            ("limit/revision.bytes", 32 << 10),
+        ];
+        let endpoint = |node| Endpoint {
+            name: format!("{node}"),
+            address: client_address(node),
+        };
+        let target = Target {
+            endpoints: (1..=4).map(HostId::new).map(endpoint).collect(),
+            limits: Limits(limits.clone()),
+            is_etcd: false,
+            is_faultless: self.fault.is_none(),
+            drift_per_million: Some(0),
+            election_timeout: Timing::new(options.heartbeat).election().1,
+        };
+        let settings = Settings {
+            clients: 4,
+            pause: Duration::from_millis(40),
+            operations: None,
+            requests: self.requests.to_vec(),
+            authentication: Some(true),
+        };
+        let (time, calm) = (Duration::from_secs(self.seconds), Calm::default());
+        let span = Span {
+            time,
+            calm: calm.clone(),
+            calm_for: Duration::ZERO,
+            overtime: MINUTE,
+        };
+        in_cluster::<Madsim, _>(Seed::new(seed), options, Keep::Last(1), |cluster| {
+            buggify::plant(bug);
+            buggify::set_limits(limits);
+            let world = cluster.world();
+            world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
+            let _ = world.start(CLIENTS);
+            let prepared = world.run(
+                CLIENTS,
+                MINUTE,
+                Box::pin(Traffic::prepare(target, settings, seed)),
+            );
+            let traffic = prepared
+                .expect("in time")
+                .expect("a calm cluster is prepared");
+            let recording = world.spawn(CLIENTS, Box::pin(traffic.run(span)));
+            if let Some(fault) = self.fault {
+                fault(cluster);
+            }
+            cluster.until(time, || None::<()>);
+            cluster.heal();
+            calm.begin();
+            let recording = cluster.until(2 * MINUTE, || recording.take());
+            recording.expect("the clients end").judge()
+        })
+    }
+
+    /// Checks that some seed finds a bug for this reason, and passes without the bug.
+    fn shows(&self, bug: &str, reason: &str) {
+        let mut runs = (1..=40).map(|seed| (seed, self.judged(seed, bug)));
+        let found = runs.find(|(_, report)| report.verdict != Verdict::Pass);
+        let (seed, report) = found.expect("a seed finds the bug");
+        println!("seed {seed}: {}", report.reason);
+        assert!(
+            report.verdict == Verdict::Fail && report.reason.contains(reason),
+            "{report}"
+        );
+        let mended = self.judged(seed, "");
+        assert_eq!(mended.verdict, Verdict::Pass, "seed {seed}: {mended}");
+    }
+}
+
+#[test]
+fn new_standby_answers_only_after_it_has_caught_up() {
+    let story = Story {
+        fault: Some(|cluster| {
+            let _ = cluster.change(&MemberChange::Join);
+        }),
+        ..Story::of(&[Kind::Put], 4)
+    };
+    story.shows(
+        "bug/standby.serves-before-it-has-caught-up",
+        "every serving member has had",
+    );
+}
+
+#[test]
+fn expired_token_creates_no_watcher_on_its_old_stream() {
+    Story::of(&[Kind::Token], 1).shows("bug/watch.outlives-its-token", "found expired");
+}
+
+#[test]
+fn transfer_of_leadership_ends_no_watch() {
+    let story = Story::of(&[Kind::Put, Kind::Watch, Kind::MoveLeader], 12);
+    story.shows(
+        "bug/leader.forgets-that-it-led",
+        "it had just carried a write",
+    );
+}
+
+#[test]
+fn large_revision_ends_no_watcher_that_needs_little_of_it() {
+    Story::of(&[Kind::Bulk], 1).shows(
+        "bug/watch.large-revision-ends-all",
+        "but at most all before",
+    );
+}
+
+#[test]
+fn leader_without_a_quorum_names_no_leader() {
+    let story = Story {
+        fault: Some(|cluster| {
+            let leader = cluster.leader().expect("the cluster has formed");
+            drop(cluster.partition(&[leader]).rules());
+        }),
+        ..Story::of(&[Kind::Put], 4)
+    };
+    story.shows(
+        "bug/status.names-a-lost-leader",
+        "names itself as the leader",
+    );
+}
+
+#[test]
+fn follower_shows_the_write_that_it_has_acknowledged() {
+    Story::of(&[Kind::OwnWrite], 1).shows("bug/read.misses-own-write", "the node goes back");
+}
+
+#[test]
+fn compaction_removes_the_previous_values_of_its_revision() {
+    let story = Story::of(&[Kind::Put, Kind::Put, Kind::Compact], 2);
+    story.shows(
+        "bug/watch.previous-value-outlives-compaction",
+        "previous: expected null",
+    );
+}
+
+#[test]
+fn progress_is_not_behind_a_watcher_of_its_stream() {
+    let story = Story::of(&[Kind::Put, Kind::Watch], 8);
+    story.shows("bug/watch.progress-goes-back", "is behind watcher");
+}
