@@ -53,6 +53,7 @@ impl Story {
         let target = Target {
             endpoints: (1..=4).map(HostId::new).map(endpoint).collect(),
             limits: Limits(limits.clone()),
+            now: Duration::ZERO,
             is_etcd: false,
             is_faultless: self.fault.is_none(),
             drift_per_million: Some(0),
