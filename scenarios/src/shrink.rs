@@ -61,9 +61,10 @@ pub fn shrink(
     search.list_faults();
     loop {
         let before = search.best.clone();
-        search.shorten();
+        // The passes that gain most come first, because the time may run out.
         search.drop_faults();
         search.drop_operations();
+        search.shorten();
         search.simplify();
         if search.best == before {
             break;
@@ -80,8 +81,8 @@ fn failures(run: &Run) -> Vec<String> {
     failed.sort_by_key(|(check, _)| *check != "invariants");
     let kind = |check: &str, reason: &str| match check {
         "invariants" | "liveness" => format!("{check}: {}", first_words(reason)),
-        // These reasons describe one operation, which differs from run to run.
-        _ => check.to_owned(),
+        // These reasons describe one operation. Only its kind stays the same from run to run.
+        _ => format!("{check}: {}", reason.split(' ').next().unwrap_or_default()),
     };
     failed
         .iter()
