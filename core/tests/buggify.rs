@@ -1,4 +1,4 @@
-//! The shipped binary must not contain fault points.
+//! The shipped binary must not contain fault points or planted bugs.
 //!
 //! These points are compiled only in a build that includes the simulators, which turn the feature
 //! on. This needs two proofs. Where core is built alone, the compiler shows that the points are
@@ -83,6 +83,20 @@ fn points_stand_in_the_macros_and_only_the_simulators_turn_them_on() {
         "sim: quorate = { workspace = true, features = [\"buggify\"] }",
     ];
     assert_eq!(asking, expected);
+}
+
+#[test]
+fn planted_bugs_stand_in_their_macro() {
+    let mut text = String::new();
+    for folder in ["core/src", "core/base/src", "core/store/src"] {
+        sources(&root().join(folder), &mut text);
+    }
+    let places = Vec::from_iter(text.match_indices("\"bug/").map(|(at, _)| at));
+    assert!(places.len() >= 40, "they are in the sources: {places:?}");
+    for at in places {
+        let is_in_macro = text[..at].trim_end().ends_with("planted!(");
+        assert!(is_in_macro, "{:?}", text[at..].lines().next());
+    }
 }
 
 #[test]

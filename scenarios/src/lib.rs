@@ -23,6 +23,7 @@
 //! | [`serving`] | the verdict on liveness |
 //! | [`shrink`] | makes a failing run small |
 //! | [`coverage`] | what many runs together have tested |
+//! | [`museum`] | the planted bugs, and when one counts as found |
 //! | [`soak`] | the runs of a soak: scenarios by weight, seeds by shard |
 //! | [`document`](mod@document) | everything that is known about a run, for its page |
 //! | [`lanes`] | nodes and faults of a run, read from its trace |
@@ -47,6 +48,7 @@ pub mod judge;
 pub mod lanes;
 pub mod leases;
 pub mod locks;
+pub mod museum;
 pub mod run;
 pub mod scenario;
 pub mod serving;

@@ -26,7 +26,7 @@ use crate::proto::etcdserverpb::{
 };
 use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
 use crate::proto::store::{LeaseGrant, command::Body};
-use crate::runtime;
+use crate::runtime::{self, planted};
 use crate::state::{Subscription, Total};
 use crate::transport::UNCOUNTED_BYTES;
 
@@ -274,13 +274,18 @@ impl<B: Backend> Place<B> {
                     && event.kv.as_ref().is_some_and(|kv| kv.key == before.key)
             };
             next_event(backend.as_ref(), &mut subscription, seen, has_left).await?;
+            if planted!("bug/lock.waits-for-one-only") {
+                break;
+            }
         }
         let own = RangeRequest {
             key: self.key.clone(),
             ..RangeRequest::default()
         };
         let (own, seen) = read(backend.as_ref(), own).await?;
-        if own.is_none_or(|own| own.create_revision != self.revision) {
+        if own.is_none_or(|own| own.create_revision != self.revision)
+            && !planted!("bug/lock.granted-after-expiry")
+        {
             return Err(Status::unknown("mutex: session is expired"));
         }
         Ok(super::convert::header(backend.as_ref(), seen))

@@ -279,6 +279,7 @@ impl Watchers {
             id => id,
         };
         let next = match request.start_revision {
+            0 if planted!("bug/watch.starts-in-the-past") => head.0,
             0 => head.0 + 1,
             start => start,
         };
@@ -343,6 +344,7 @@ impl Watchers {
             let refused = may_read(&watcher.keys.first, &watcher.keys.end).err()?;
             Some((*id, refused))
         });
+        let refused = refused.filter(|_| !planted!("bug/watch.survives-revoked-right"));
         for (watch_id, refused) in refused.collect::<Vec<_>>() {
             self.watchers.remove(&watch_id);
             self.ready
@@ -423,7 +425,7 @@ impl Watchers {
             let due = delivery
                 .changes
                 .iter()
-                .filter(|change| change.0 >= watcher.next);
+                .filter(|change| change.0 >= watcher.next || planted!("bug/watch.event-twice"));
             for event in due.flat_map(|change| &change.1) {
                 let Some(wanted) = watcher.wants(event) else {
                     continue;
@@ -504,6 +506,9 @@ impl Watchers {
 
     /// The revision up to which every watcher was sent its events, at most `head`.
     pub(super) fn reached(&self, head: Revision) -> Revision {
+        if planted!("bug/watch.progress-ahead-of-events") {
+            return head;
+        }
         let reached = self.watchers.values().map(|watcher| watcher.next.0 - 1);
         Revision(reached.min().map_or(head.0, |reached| reached.min(head.0)))
     }

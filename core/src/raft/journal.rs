@@ -16,6 +16,7 @@ use super::convert;
 use super::types::{self, Entry, LogId, Payload, Vote};
 use crate::ids::NodeId;
 use crate::proto::store;
+use crate::runtime::planted;
 use crate::storage::file_names::LOG_DATABASE;
 use crate::storage::free_pages::rewrite;
 use crate::storage::sqlite::{
@@ -144,7 +145,12 @@ impl Journal {
     /// When the database is missing and `mode` forbids creating it, when it is damaged, or when
     /// SQLite cannot open it.
     pub fn open(databases: &Databases, mode: OpenMode) -> Result<(Self, Contents), DatabaseError> {
-        let connection = databases.writer(&LAYOUT, Synchronous::Full, mode)?;
+        let synchronous = if planted!("bug/log.commit-not-synced") {
+            Synchronous::Normal
+        } else {
+            Synchronous::Full
+        };
+        let connection = databases.writer(&LAYOUT, synchronous, mode)?;
         let journal = Self {
             connection,
             file: databases.path(LAYOUT.file),
@@ -299,16 +305,19 @@ fn write(
     for step in steps {
         match step {
             Step::Append(entries) => append(&transaction, entries)?,
+            Step::Vote(_) if planted!("bug/log.vote-not-written") => {}
             Step::Vote(vote) => set_fact(&transaction, "vote", &convert::vote_out(vote))?,
             Step::TruncateFrom(index) => {
+                let index = index + u64::from(planted!("bug/log.truncation-keeps-an-entry"));
                 transaction
                     .prepare_cached("DELETE FROM entry WHERE idx >= ?")?
                     .execute([index])?;
             }
             Step::PurgeTo(id) => {
+                let last = id.index + u64::from(planted!("bug/log.purge-takes-one-more"));
                 transaction
                     .prepare_cached("DELETE FROM entry WHERE idx <= ?")?
-                    .execute([id.index])?;
+                    .execute([last])?;
                 set_fact(&transaction, "purged", &convert::log_id_out(id))?;
             }
             // This step cannot run inside a transaction.

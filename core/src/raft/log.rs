@@ -37,7 +37,7 @@ use super::types::{Entry, LogId, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};
-use crate::runtime::{self, Instant, watch};
+use crate::runtime::{self, Instant, planted, watch};
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// One read for replication, or ahead of the state machine, returns at most this many bytes.
@@ -256,7 +256,9 @@ impl Log {
 
     /// Remembers that `node` acknowledged `position`. The next write takes it to the disk.
     pub fn remember(&self, node: NodeId, position: PeerPosition) {
-        self.memory().remember(node, position);
+        if !planted!("bug/raft.acknowledgements-forgotten") {
+            self.memory().remember(node, position);
+        }
     }
 
     /// Forgets what `node` acknowledged. That node has deleted its log on purpose and would start

@@ -21,7 +21,7 @@ use super::peers::Peers;
 use super::types::NodeRaft;
 use crate::ids::NodeId;
 use crate::proto::peer::{self, read_index_response};
-use crate::runtime::{self, watch};
+use crate::runtime::{self, planted, watch};
 use crate::runtime::{fails, fault_point};
 
 /// Why there is no read index.
@@ -103,7 +103,7 @@ impl ReadIndex {
     pub async fn pass(&self) -> Result<(), ReadError> {
         let deadline = runtime::now() + self.shared.timeout;
         let index = self.index(deadline - runtime::now()).await?;
-        if *self.shared.applied.borrow() >= index {
+        if *self.shared.applied.borrow() >= index || planted!("bug/read.does-not-wait-for-apply") {
             return Ok(());
         }
         let mut applied = self.shared.applied.clone();
@@ -158,7 +158,12 @@ impl ReadIndexShared {
                 take(&mut rounds.waiting)
             };
             let response = self.find_index(&readers).await;
-            for reader in readers {
+            let late = if planted!("bug/read.index-reused") {
+                take(&mut self.rounds().waiting)
+            } else {
+                Vec::new()
+            };
+            for reader in readers.into_iter().chain(late) {
                 // A reader that has given up does not listen any more.
                 let _ = reader.send(response.clone());
             }
@@ -185,6 +190,9 @@ impl ReadIndexShared {
     }
 
     async fn index_here(&self) -> Result<u64, ReadError> {
+        if planted!("bug/read.leader-skips-quorum") {
+            return Ok(*self.applied.borrow());
+        }
         let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
         fault_point!("buggify/read.index-named");
         if fails!("buggify/read.unsure") {

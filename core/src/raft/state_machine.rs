@@ -33,8 +33,8 @@ use super::snapshot::Content;
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, term_of};
 use super::{convert, observe};
 use crate::event::Event;
-use crate::runtime::fault_point;
 use crate::runtime::{self, Worker, watch};
+use crate::runtime::{fault_point, planted};
 use crate::state::{Applied, LAYOUT, Snapshots, State, StateError};
 use crate::storage::sqlite::{Checkpointer, Databases};
 
@@ -195,7 +195,9 @@ impl StateMachine {
         let Some(last) = batch.last().map(|(entry, _)| entry.log_id) else {
             return Ok(());
         };
-        self.log.wait_durable(last.index).await?;
+        if !planted!("bug/raft.applied-before-durable") {
+            self.log.wait_durable(last.index).await?;
+        }
         fault_point!("buggify/apply.begun");
         let decoded = Batch::new(&batch).map_err(io::Error::other)?;
         let brief = decoded.is_brief();
@@ -278,7 +280,11 @@ pub struct Builder {
 /// The point is noted under the state's lock. A snapshot may be installed before the builder's task
 /// runs again, and the durable point must not fall back below that snapshot.
 fn durable_point(state: &mut State, positions: &StateProgress) -> Result<Applied, StateError> {
-    state.make_durable()?;
+    if planted!("bug/snapshot.not-synced") {
+        state.commit_held()?;
+    } else {
+        state.make_durable()?;
+    }
     positions.note_durable(state.applied());
     Ok(state.applied())
 }

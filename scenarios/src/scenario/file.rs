@@ -9,6 +9,7 @@ use quorate_sim::faults::{Kind, Targets};
 use toml::de::{DeTable, DeValue};
 
 use super::{Listed, Scenario, Target};
+use crate::museum;
 
 /// The most machines of a cluster, with those in reserve.
 const MOST_MACHINES: u16 = 12;
@@ -112,6 +113,9 @@ impl Scenario {
     /// Checks the values that types alone do not restrict.
     pub(crate) fn check(&self, kinds: &[Kind]) -> Result<(), Wrong> {
         let (cluster, time, faults) = (&self.cluster, &self.time, &self.faults);
+        if let Some(bug) = &self.bug {
+            museum::find(bug).map_err(|reason| wrong("bug", reason))?;
+        }
         // A swarm draws up to five nodes and two more machines, and at least three nodes.
         let (nodes, reserve) = if faults.swarm { (5, 2) } else { (3, 0) };
         let nodes = cluster.nodes.unwrap_or(nodes);

@@ -4,6 +4,7 @@
 mod command;
 mod example;
 mod files;
+mod museum;
 mod nights;
 mod pages;
 mod scenarios;

@@ -236,11 +236,17 @@ impl Backend for EtcdBackend {
                 proposer::ProposeError::NoSpace => ProposeError::NoSpace,
                 proposer::ProposeError::NotCapable => ProposeError::NotCapable,
                 proposer::ProposeError::Refused(_) => ProposeError::Stopped,
+                proposer::ProposeError::Unknown if planted!("bug/write.unknown-called-refused") => {
+                    ProposeError::Overloaded
+                }
                 proposer::ProposeError::Unknown => ProposeError::Unknown,
             })
     }
 
     async fn read_barrier(&self) -> Result<(), BarrierError> {
+        if planted!("bug/read.skips-read-index") {
+            return Ok(());
+        }
         let Some(read_index) = self.replica.read_index() else {
             return Err(BarrierError::Stopped);
         };

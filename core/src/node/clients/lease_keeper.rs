@@ -22,7 +22,7 @@ use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
 use crate::proto::store::{LeaseCheckpoint, LeaseRevoke, LeaseTimeLeft, command::Body};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, Instant, planted};
 use crate::state::{Feed, LeaseClock, ROOT, Reader, Renewal, Response, TimeLeft};
 use crate::transport::FORWARDED_USER;
 
@@ -201,7 +201,7 @@ impl LeaseKeeper {
                     },
                     term,
                 ) => {
-                    if has_checkpoint {
+                    if has_checkpoint && !planted!("bug/lease.renewal-keeps-checkpoint") {
                         self.take_checkpoint_back(id, term).await?;
                     }
                     return Ok(Some(ttl_seconds));

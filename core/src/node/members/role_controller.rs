@@ -27,8 +27,8 @@ use crate::proto::{peer, store};
 use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
 use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::fault_point;
 use crate::runtime::{self, Instant, WallTime};
+use crate::runtime::{fault_point, planted};
 use crate::state::{StateError, command};
 use crate::tls::validity::NODE_LIFE;
 
@@ -302,6 +302,7 @@ impl RoleController {
             {
                 OwnTerm::Applied
             }
+            _ if planted!("bug/members.planned-from-old-table") => OwnTerm::Applied,
             _ => OwnTerm::Pending,
         };
         Some(RaftStatus {

@@ -16,7 +16,7 @@ use crate::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, ResponseHeader,
 };
 use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
-use crate::runtime::limit;
+use crate::runtime::{limit, planted};
 
 /// The detail in which changes are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,7 +185,9 @@ impl<'b, 'c> Change<'b, 'c> {
             _ => request.lease,
         };
         let position = self.next_position();
-        let created = existing.map_or(position.revision().0, |existing| existing.created);
+        let created = existing
+            .filter(|_| !planted!("bug/put.create-revision-moves"))
+            .map_or(position.revision().0, |existing| existing.created);
         let version = existing.map_or(1, |existing| existing.version + 1);
         let new = NewVersion {
             position,
@@ -248,6 +250,7 @@ impl<'b, 'c> Change<'b, 'c> {
                     response.deleted += 1;
                 }
                 match page.into_iter().next_back() {
+                    Some(_) if planted!("bug/delete.stops-after-one-page") => break,
                     Some((key, _)) => last = Some(key),
                     None => break,
                 }

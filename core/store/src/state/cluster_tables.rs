@@ -21,6 +21,7 @@ use crate::proto::store::{
     Cluster, ClusterInit, LogId, Member, MemberAdmit, MemberRemove, MemberUpdate, Recovery, Role,
     RoleChange, Token, TokenAdd, TokenRevoke, Tombstone, TrustSet,
 };
+use crate::runtime::planted;
 
 /// Expired tokens are kept while there are fewer tokens than this. If a wrong clock let them
 /// expire, they become valid again when a node with a correct clock leads.
@@ -154,7 +155,9 @@ impl System<'_> {
             token(self.connection, &command.token_id)?.ok_or(Rejection::TokenUnknown)?;
         judge_token(&token, asked, now)?;
         self.check_name(asked)?;
-        token.uses_left -= 1;
+        if token.uses_left > 1 || !planted!("bug/join.last-use-not-counted") {
+            token.uses_left -= 1;
+        }
         self.tables.put_token(&token)?;
         let role = if asked.role() == Role::Unspecified {
             Role::Spare

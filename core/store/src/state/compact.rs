@@ -13,6 +13,7 @@ use rusqlite::{Connection, params};
 use super::counters::Counters;
 use super::error::{Rejection, StateError};
 use super::position::Position;
+use crate::runtime::planted;
 
 /// Sets the compacted revision.
 pub(super) fn compact(counters: &mut Counters, revision: i64) -> Result<(), Rejection> {
@@ -39,7 +40,8 @@ pub enum Sweep {
 
 /// The position at which the sweep ends for now.
 pub(super) fn end(counters: &Counters) -> Position {
-    Position::new(counters.compacted.max(0), 0)
+    let too_far = i64::from(planted!("bug/compact.sweeps-its-own-revision"));
+    Position::new(counters.compacted.max(0) + too_far, 0)
 }
 
 /// Looks at the next `limit` versions and deletes what compaction has made obsolete.
@@ -67,7 +69,8 @@ pub(super) fn sweep(
     let page = page.take(limit).collect::<Result<Vec<_>, _>>()?;
     let full = page.len() == limit;
     for (position, prev, deleted, key) in page {
-        if prev != Position::NONE {
+        let is_left = deleted && planted!("bug/compact.deleted-key-returns");
+        if prev != Position::NONE && !is_left {
             forget.execute([prev.0])?;
         }
         if deleted {

@@ -8,6 +8,7 @@ use super::change::{Change, Failure};
 use super::error::Rejection;
 use crate::proto::etcdserverpb::{LeaseGrantResponse, LeaseRevokeResponse};
 use crate::proto::store::{LeaseCheckpoint, LeaseGrant, LeaseRevoke, LogId};
+use crate::runtime::planted;
 
 impl Change<'_, '_> {
     pub(super) fn grant(&mut self, request: &LeaseGrant) -> Result<LeaseGrantResponse, Failure> {
@@ -37,14 +38,19 @@ impl Change<'_, '_> {
     ) -> Result<LeaseRevokeResponse, Failure> {
         // The leader that saw the lease expire may have lost its leadership before this entry was
         // committed. The next leader has renewed all leases, and the client may know that.
-        if request.expired_in_term != 0 && request.expired_in_term != log_id.term {
+        if request.expired_in_term != 0
+            && request.expired_in_term != log_id.term
+            && !planted!("bug/lease.deposed-leader-revokes")
+        {
             return Err(Rejection::ExpiryOutdated.into());
         }
         if !self.keyspace.lease_exists(request.id)? {
             return Err(Rejection::LeaseNotFound.into());
         }
         self.check_lease_fits(request.id)?;
-        self.delete_attached(request.id)?;
+        if !planted!("bug/lease.keys-outlive-it") {
+            self.delete_attached(request.id)?;
+        }
         self.keyspace
             .connection()
             .prepare_cached("DELETE FROM leases WHERE id = ?1")?

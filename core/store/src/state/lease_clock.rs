@@ -23,7 +23,7 @@ use super::feed::LeaseChange;
 use super::reader::Lease;
 use crate::ids::LeaseId;
 use crate::proto::store::LeaseTimeLeft;
-use crate::runtime::Instant;
+use crate::runtime::{Instant, planted};
 
 /// How often the leader confirms that clients are able to renew.
 const ROUND: Duration = Duration::from_secs(1);
@@ -190,7 +190,9 @@ impl LeaseClock {
                     is_inherited: false,
                     ..lease
                 };
-                self.set(id, renewed);
+                if !planted!("bug/lease.renewal-ignored") {
+                    self.set(id, renewed);
+                }
                 Renewal::Renewed {
                     ttl_seconds: lease.ttl_seconds,
                     has_checkpoint: lease.checkpoint.is_some(),
@@ -209,7 +211,7 @@ impl LeaseClock {
     /// Returns the checkpoints that are due, at most `most` of them. They have to be written before
     /// a checkpoint is taken back.
     pub fn checkpoint(&mut self, now: Instant, most: usize) -> Vec<LeaseTimeLeft> {
-        if now < self.next_checkpoint {
+        if now < self.next_checkpoint || planted!("bug/lease.no-checkpoints") {
             return Vec::new();
         }
         let tenure = now.since(self.started);

@@ -21,6 +21,7 @@ use crate::proto::store::{
     SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotLease, SnapshotRecords, SnapshotVersion,
     SnapshotVersions, User,
 };
+use crate::runtime::planted;
 use crate::storage::sqlite::Databases;
 
 /// The format of the stream.
@@ -235,7 +236,7 @@ fn first_contents(view: &SnapshotView) -> Vec<Content> {
             ..SnapshotRecords::default()
         });
     }
-    if has_users {
+    if has_users && !planted!("bug/snapshot.loses-auth-settings") {
         push(SnapshotRecords {
             auth: vec![records.auth.settings],
             ..SnapshotRecords::default()

@@ -10,6 +10,7 @@ use quorate_scenarios::{EngineName, Overrides, Scenario};
 use quorate_sim::seed::Seed;
 
 use crate::explore::{Cover, Shrink};
+use crate::museum::Museum;
 use crate::soak_args::SoakArgs;
 
 /// Breaks clusters in simulated worlds, and judges what their clients saw.
@@ -66,6 +67,11 @@ enum Command {
     ///
     /// Exit status: 1 if a run failed, and otherwise 2 if a place was not reached.
     Coverage(Cover),
+    /// Looks for planted bugs, and prints how many seeds each took to find.
+    ///
+    /// A seed finds a bug if its run fails with the bug and does not fail without it. Exit status:
+    /// 0 if every bug was found, 3 if the harness missed one.
+    Museum(Museum),
     /// Runs a scenario twice and compares the traces.
     Twice {
         #[command(flatten)]
@@ -115,6 +121,8 @@ pub(crate) enum Order {
     Twice(Target),
     /// Shrinks a failing run.
     Shrink(Shrink),
+    /// Looks for planted bugs.
+    Museum(Museum),
     /// Measures coverage.
     Coverage(Cover),
 }
@@ -197,6 +205,7 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
             Order::Soak(args, scenarios)
         }
         Command::Shrink(shrink) => Order::Shrink(shrink),
+        Command::Museum(museum) => Order::Museum(museum),
         Command::Coverage(cover) => Order::Coverage(cover),
         Command::Twice { which } => Order::Twice(which.check()?),
     }))

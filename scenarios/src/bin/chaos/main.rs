@@ -3,6 +3,7 @@
 mod args;
 mod explore;
 mod junit;
+mod museum;
 mod perform;
 mod progress;
 mod save;

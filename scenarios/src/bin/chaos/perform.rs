@@ -40,6 +40,7 @@ pub(crate) fn perform(order: &Order) -> Exit {
         Order::Soak(args, scenarios) => soak::soak(args, scenarios),
         Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
         Order::Coverage(cover) => cover.perform().unwrap_or_else(|exit| exit),
+        Order::Museum(museum) => museum.perform().unwrap_or_else(|exit| exit),
         Order::Twice(target) => twice(target),
     }
 }

@@ -29,7 +29,7 @@ const SHRUNK: usize = 5;
 /// The most kinds of failures that get a page.
 const PAGES: usize = 20;
 /// The time after which a run is taken to hang. A run takes a few seconds.
-const RUN_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest time between two saves.
 const SAVE_INTERVAL: Duration = Duration::from_secs(20);
 /// How soon a signal is noticed.
@@ -351,7 +351,7 @@ impl<'a> Soak<'a> {
 }
 
 /// The command line of a run whose last line is its report.
-fn run_arguments(scenario: &str, seed: u64, world: &str) -> Vec<String> {
+pub(crate) fn run_arguments(scenario: &str, seed: u64, world: &str) -> Vec<String> {
     let seed = seed.to_string();
     let arguments = [
         "run", scenario, "--seed", &seed, "--world", world, "-o", "json",

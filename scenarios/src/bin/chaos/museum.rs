@@ -1,0 +1,232 @@
+//! `chaos museum`: looks for each planted bug in child processes, and prints a table.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_reports::{Exit, RunReport, Verdict, json};
+use quorate_scenarios::EngineName;
+use quorate_scenarios::museum::{BUGS, Finding, find};
+
+use crate::perform::say;
+use crate::soak::{RUN_TIMEOUT, run_arguments};
+use crate::worker::{Ended, Workers};
+
+/// How soon a run that hangs is noticed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The arguments of `chaos museum`.
+#[derive(Args, Debug)]
+pub(crate) struct Museum {
+    /// Names of planted bugs [default: all]
+    #[arg(value_name = "BUG")]
+    names: Vec<String>,
+    /// The most seeds for one bug, from 1 on. Odd seeds run on madsim, even ones on turmoil.
+    #[arg(long, value_name = "NUMBER", default_value = "200")]
+    seeds: NonZeroU64,
+    /// How many runs at a time, each in a process of its own [default: one for each processor]
+    #[arg(long, short, value_name = "NUMBER")]
+    jobs: Option<NonZeroUsize>,
+}
+
+/// A run. One without a bug is a control: it shows whether the bug has caused a failure.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Job {
+    scenario: &'static str,
+    bug: Option<&'static str>,
+    seed: u64,
+}
+
+impl Job {
+    fn with_seed(self, seed: u64) -> Self {
+        Self { seed, ..self }
+    }
+
+    fn control(self) -> Self {
+        Self { bug: None, ..self }
+    }
+
+    fn arguments(self) -> Vec<String> {
+        let world = if self.seed % 2 == 1 {
+            EngineName::Madsim
+        } else {
+            EngineName::Turmoil
+        };
+        let mut arguments = run_arguments(self.scenario, self.seed, world.name());
+        arguments.extend(self.bug.map(|bug| format!("--bug={bug}")));
+        arguments
+    }
+}
+
+/// The searches for all bugs while they run.
+struct Searches {
+    bound: u64,
+    /// For each bug that is not printed yet, its latest run. The seed is 0 before the first.
+    latest: VecDeque<Job>,
+    /// The verdict of each started run; `None` while it runs.
+    verdicts: BTreeMap<Job, Option<Verdict>>,
+    reports: BTreeMap<Job, RunReport>,
+    /// Controls that start before any other run.
+    controls: Vec<Job>,
+}
+
+impl Searches {
+    fn verdict(&self, job: Job) -> Option<Verdict> {
+        self.verdicts.get(&job).copied().flatten()
+    }
+
+    fn finding(&self, latest: Job) -> Finding {
+        Finding::of(
+            self.bound,
+            |seed| self.verdict(latest.with_seed(seed)),
+            |seed| self.verdict(latest.with_seed(seed).control()),
+        )
+    }
+
+    /// The runs of a bug that have not ended or wait for their control. `None` if the search needs
+    /// no further run.
+    fn pending(&self, latest: Job) -> Option<usize> {
+        let is_pending = |job: &Job| match self.verdict(*job) {
+            Some(Verdict::Fail) => self.verdict(job.control()).is_none(),
+            verdict => verdict.is_none(),
+        };
+        let started = (1..=latest.seed).map(|seed| latest.with_seed(seed));
+        let goes_on = latest.seed < self.bound && self.finding(latest) == Finding::Open;
+        goes_on.then(|| started.filter(is_pending).count())
+    }
+
+    /// The next run. A bug gets two runs at a time only if every other bug has one, because the
+    /// first run may make the second needless.
+    fn next(&mut self) -> Option<Job> {
+        if let Some(control) = self.controls.pop() {
+            return Some(control);
+        }
+        let places = self.latest.iter().enumerate();
+        let open = places.filter_map(|(place, latest)| Some((self.pending(*latest)?, place)));
+        let (_, place) = open.min()?;
+        self.latest[place].seed += 1;
+        self.verdicts.insert(self.latest[place], None);
+        Some(self.latest[place])
+    }
+
+    fn take(&mut self, ended: &Ended<Job>) {
+        let job = ended.job;
+        let report: Option<RunReport> = json::read(&ended.last_line).ok();
+        let verdict = report.as_ref().map_or(Verdict::NotRun, |run| run.verdict);
+        let is_expected = match job.bug {
+            Some(_) => matches!(verdict, Verdict::Pass | Verdict::Fail),
+            None => matches!(verdict, Verdict::Pass | Verdict::Unknown),
+        };
+        if !is_expected {
+            let reason = report.as_ref().map_or(&ended.status, |run| &run.reason);
+            eprintln!("{verdict}: chaos {}: {reason}", job.arguments().join(" "));
+        }
+        self.verdicts.insert(job, Some(verdict));
+        self.reports.extend(report.map(|report| (job, report)));
+        if verdict == Verdict::Fail && !self.verdicts.contains_key(&job.control()) {
+            self.verdicts.insert(job.control(), None);
+            self.controls.push(job.control());
+        }
+    }
+
+    /// Prints the row of the first bug if its search has ended, and returns its finding.
+    fn print_first(&mut self) -> Option<Finding> {
+        let latest = *self.latest.front()?;
+        let finding = self.finding(latest);
+        let (last, seeds, judges) = match finding {
+            Finding::Open => return None,
+            Finding::Found(seed) => (seed, seed.to_string(), self.judges(latest.with_seed(seed))),
+            Finding::Missed => (self.bound, "miss".to_owned(), "none".to_owned()),
+        };
+        let runs = (1..=last).filter_map(|seed| self.reports.get(&latest.with_seed(seed)));
+        let seconds: f64 = runs.map(|run| run.cpu_seconds).sum();
+        let (bug, scenario) = (latest.bug.unwrap_or_default(), latest.scenario);
+        say(&format!(
+            "| {bug:<40} | {scenario:<16} | {seeds:>5} | {seconds:>5.1} | {judges} |"
+        ));
+        self.latest.pop_front();
+        Some(finding)
+    }
+
+    /// The judges that failed a run.
+    fn judges(&self, job: Job) -> String {
+        let run = self.reports.get(&job);
+        let checks = run.into_iter().flat_map(|run| &run.checks);
+        let failed = checks.filter(|(_, verdict)| **verdict == Verdict::Fail);
+        Vec::from_iter(failed.map(|(name, _)| name.as_str())).join(", ")
+    }
+}
+
+impl Museum {
+    /// Looks for the bugs, and prints each row as soon as the rows before it are known.
+    pub(crate) fn perform(&self) -> Result<Exit, Exit> {
+        let mut searches = Searches {
+            bound: self.seeds.get(),
+            latest: self.bugs()?,
+            verdicts: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            controls: Vec::new(),
+        };
+        let jobs = self.jobs.or_else(|| available_parallelism().ok());
+        let jobs = jobs.map_or(1, NonZeroUsize::get);
+        say(&format!(
+            "| {:<40} | {:<16} | seeds | CPU s | judges |\n|---|---|--:|--:|---|",
+            "bug", "scenario"
+        ));
+        let (mut workers, mut findings) = (Workers::new(), Vec::new());
+        while !searches.latest.is_empty() {
+            while workers.busy() < jobs
+                && let Some(job) = searches.next()
+            {
+                workers.start(job, &job.arguments(), RUN_TIMEOUT);
+            }
+            if let Some(ended) = workers.wait(POLL_INTERVAL) {
+                searches.take(&ended);
+            }
+            findings.extend(std::iter::from_fn(|| searches.print_first()));
+        }
+        workers.cancel(|_| true);
+        say(&summary(&findings, searches.bound));
+        let is_missed = findings.contains(&Finding::Missed);
+        Ok(if is_missed { Exit::Harness } else { Exit::Pass })
+    }
+
+    /// The named bugs, or all. Each is there once, before its first run.
+    fn bugs(&self) -> Result<VecDeque<Job>, Exit> {
+        let mut names = Vec::from_iter(self.names.iter().map(String::as_str));
+        if names.is_empty() {
+            names.extend(BUGS.keys().map(String::as_str));
+        }
+        let mut bugs = VecDeque::new();
+        for name in names {
+            let (name, bug) = find(name.trim_start_matches("bug/")).map_err(|reason| {
+                eprintln!("chaos: `bug` {reason}");
+                Exit::Usage
+            })?;
+            let job = Job {
+                scenario: &bug.scenario,
+                bug: Some(name),
+                seed: 0,
+            };
+            if !bugs.contains(&job) {
+                bugs.push_back(job);
+            }
+        }
+        Ok(bugs)
+    }
+}
+
+/// The line below the table. In the median a miss counts as more seeds than any find.
+fn summary(findings: &[Finding], bound: u64) -> String {
+    let mut seeds = Vec::from_iter(findings.iter().filter_map(|finding| match finding {
+        Finding::Found(seed) => Some(*seed),
+        Finding::Open | Finding::Missed => None,
+    }));
+    seeds.sort_unstable();
+    let (found, all) = (seeds.len(), findings.len());
+    let median = seeds.get(all / 2);
+    let median = median.map_or_else(|| format!("more than {bound}"), u64::to_string);
+    format!("\nfound {found}/{all} with --seeds {bound}; median of seeds: {median}")
+}
