@@ -14,10 +14,10 @@ use quorate_scenarios::catalog;
 use quorate_scenarios::museum::{BUGS, Finding};
 
 /// Bugs that nearly every seed finds.
-const QUICK: &str = "address.not-announced join.last-use-not-counted log.commit-not-synced \
-    log.vote-not-written members.demotion-not-recorded members.spare-stays-learner \
+const QUICK: &str = "join.last-use-not-counted lease.keys-outlive-it lease.renewal-ignored \
+    lock.granted-after-expiry log.commit-not-synced log.vote-not-written \
     put.create-revision-moves raft.acknowledgements-forgotten raft.applied-before-durable \
-    read.skips-read-index";
+    read.does-not-wait-for-apply";
 
 /// The exit status, the standard output and the standard error.
 fn chaos(command: &str) -> (Option<i32>, String, String) {
