@@ -22,7 +22,7 @@ use crate::proto::etcdserverpb::{
     TxnResponse,
 };
 use crate::proto::mvccpb::KeyValue;
-use crate::state::{LONGEST_ANSWER, ReadError, Rejection, Total};
+use crate::state::{LONGEST_RESPONSE, ReadError, Rejection, Total};
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub(super) fn consistency(request: &TxnRequest) -> Option<Consistency> {
     }
 }
 
-/// The error for a response longer than [`LONGEST_ANSWER`].
+/// The error for a response longer than [`LONGEST_RESPONSE`].
 const TOO_LONG: &str = "etcdserver: the answer to the transaction is too long";
 
 /// How often a transaction starts again because compaction removed its revision.
@@ -87,7 +87,7 @@ fn asks_for_old(request: &TxnRequest) -> bool {
         .any(|operation| matches!(operation, Request::RequestRange(range) if range.revision > 0))
 }
 
-/// The response at a revision. None when it is longer than [`LONGEST_ANSWER`].
+/// The response at a revision. None when it is longer than [`LONGEST_RESPONSE`].
 async fn at<B: Backend>(
     backend: &B,
     request: &TxnRequest,
@@ -107,7 +107,7 @@ async fn at<B: Backend>(
     };
     let (mut responses, mut bytes) = (Vec::with_capacity(branch.len()), 0);
     for range_request in branch.iter().filter_map(as_range) {
-        if bytes > LONGEST_ANSWER {
+        if bytes > LONGEST_RESPONSE {
             return Ok(None);
         }
         let request = range_request.clone();

@@ -194,9 +194,9 @@ impl Driver<'_> {
             Effect::Connect(address) => Some(self.connect(&address).await),
             Effect::SendHello => Some(self.hello().await),
             Effect::Submit(request) => Some(self.submit(*request).await),
-            Effect::Rest(span) => {
+            Effect::BackOff(span) => {
                 runtime::sleep(span.min(self.deadline.since(runtime::now()))).await;
-                Some(Input::Rested)
+                Some(Input::BackedOff)
             }
             Effect::Store(membership) => {
                 self.files.store(&membership)?;

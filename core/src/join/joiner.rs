@@ -139,7 +139,7 @@ pub enum Input {
         reason: String,
     },
     /// The backoff is over.
-    Rested,
+    BackedOff,
     /// The operator's timeout is over.
     TimeIsUp {
         /// The last error, if it was not reported yet.
@@ -161,7 +161,7 @@ pub enum Effect {
     /// Ask to be admitted.
     Submit(Box<SubmitRequest>),
     /// Wait for this backoff, then continue.
-    Rest(Duration),
+    BackOff(Duration),
     /// Write the membership to disk, durably, and delete the attempt.
     Store(Box<Membership>),
     /// Remove the attempt from the disk.
@@ -288,7 +288,9 @@ impl Joiner {
                 self.attempt = Some(attempt.clone());
                 self.enter(State::Saving, Effect::Save(attempt))
             }
-            (State::Saving, Input::Durable) | (State::BackingOff, Input::Rested) => self.connect(),
+            (State::Saving, Input::Durable) | (State::BackingOff, Input::BackedOff) => {
+                self.connect()
+            }
             (State::Connecting, Input::Connected { exporter }) => {
                 self.exporter = exporter;
                 self.enter(State::Greeting, Effect::SendHello)
@@ -488,7 +490,7 @@ impl Joiner {
     fn ask_later(&mut self, reason: String, pause: Duration) -> Vec<Effect> {
         self.problem(reason);
         self.position += 1;
-        self.enter(State::BackingOff, Effect::Rest(pause))
+        self.enter(State::BackingOff, Effect::BackOff(pause))
     }
 
     fn next_address(&mut self, reason: String) -> Vec<Effect> {
@@ -499,7 +501,7 @@ impl Joiner {
         }
         let backoff = self.backoff;
         self.backoff = (self.backoff * 2).min(LONGEST_BACKOFF);
-        self.enter(State::BackingOff, Effect::Rest(backoff))
+        self.enter(State::BackingOff, Effect::BackOff(backoff))
     }
 
     fn problem(&mut self, reason: String) {

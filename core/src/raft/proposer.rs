@@ -446,7 +446,7 @@ impl ProposerShared {
                 left -= 1;
                 respond(match written {
                     Ok(written) => match written.response {
-                        Response::AnswerTooLarge => Err(ProposeError::Unknown),
+                        Response::ResponseTooLarge => Err(ProposeError::Unknown),
                         response => Ok(response),
                     },
                     // Only this variant means "not appended". `LogEntryDiscarded` also names a

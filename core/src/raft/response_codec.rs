@@ -10,9 +10,9 @@ use crate::state::{Rejection, Response, SystemResponse};
 #[must_use]
 pub fn response_out(response: Response) -> Answer {
     let encoded = match response {
-        // `AnswerTooLarge` never reaches a client. The proposer has turned it into
+        // `ResponseTooLarge` never reaches a client. The proposer has turned it into
         // `ProposeError::Unknown`.
-        Response::Blank | Response::AnswerTooLarge => answer::Answer::Blank(Nothing {}),
+        Response::Blank | Response::ResponseTooLarge => answer::Answer::Blank(Nothing {}),
         Response::Put(response) => answer::Answer::Put(response),
         Response::DeleteRange(response) => answer::Answer::DeleteRange(response),
         Response::Txn(response) => answer::Answer::Txn(response),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use quorate::state::LONGEST_ANSWER;
+use quorate::state::LONGEST_RESPONSE;
 use tonic::Code;
 
 use super::gateway::post;
@@ -60,7 +60,7 @@ async fn long_range_is_read_in_pieces_and_arrives_as_one_response() {
     .await;
     assert_eq!(json["kvs"].as_array().unwrap().len(), 170);
     assert_eq!(json["count"], "170");
-    assert!(served.node.largest_read.load(Ordering::SeqCst) < LONGEST_ANSWER);
+    assert!(served.node.largest_read.load(Ordering::SeqCst) < LONGEST_RESPONSE);
 }
 
 #[tokio::test]

@@ -242,13 +242,13 @@ impl World {
                 ));
                 return Some(*request);
             }
-            Effect::Rest(span) => {
+            Effect::BackOff(span) => {
                 machine.timeout = machine.timeout.saturating_sub(1);
                 say(format!("rests {:.1} s", span.as_secs_f64()));
                 machine.inputs.push(if machine.timeout == 0 {
                     Input::TimeIsUp { problem: None }
                 } else {
-                    Input::Rested
+                    Input::BackedOff
                 });
             }
             Effect::Store(membership) => {

@@ -66,7 +66,7 @@ const DELETE_PAGE: usize = 512;
 
 /// Size of a response in memory, in bytes, after which no more is read for it. Small requests could
 /// otherwise read the whole keyspace a thousand times, all of it in memory at once.
-pub const LONGEST_ANSWER: usize = 64 << 20;
+pub const LONGEST_RESPONSE: usize = 64 << 20;
 
 /// Changes that a revision reserves for the transaction's own puts, and for deletes of the keys
 /// that it has put. A transaction puts each key at most once.
@@ -81,7 +81,7 @@ pub(super) struct Change<'b, 'c> {
     reader: ResponseReader,
     /// Size of the transaction's response so far.
     response_bytes: usize,
-    /// Whether data beyond [`LONGEST_ANSWER`] were requested and left out.
+    /// Whether data beyond [`LONGEST_RESPONSE`] were requested and left out.
     left_out: bool,
     changes: i64,
     events: Vec<Event>,
@@ -112,7 +112,7 @@ impl<'b, 'c> Change<'b, 'c> {
     /// Whether data that only the response needs shall be read.
     pub(super) fn reads_response(&mut self) -> bool {
         let reads_response = self.reader == ResponseReader::Client;
-        let fits = !self.left_out && self.response_bytes <= LONGEST_ANSWER;
+        let fits = !self.left_out && self.response_bytes <= LONGEST_RESPONSE;
         self.left_out |= reads_response && !fits;
         reads_response && fits
     }
@@ -130,7 +130,7 @@ impl<'b, 'c> Change<'b, 'c> {
     /// The response, unless a part of it was left out because of its size.
     pub(super) fn if_complete(&self, response: Response) -> Response {
         if self.left_out {
-            Response::AnswerTooLarge
+            Response::ResponseTooLarge
         } else {
             response
         }

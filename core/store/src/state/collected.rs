@@ -1,12 +1,12 @@
 //! What a read has collected for its response, in bounded memory.
 
-use super::change::LONGEST_ANSWER;
+use super::change::LONGEST_RESPONSE;
 use super::error::ReadError;
 
 /// Drops the items that cannot be in the response, by a request's filters, order and limit.
 pub(super) type Narrow<'n, T> = &'n dyn Fn(&mut Vec<T>);
 
-/// A list of at most [`LONGEST_ANSWER`] bytes.
+/// A list of at most [`LONGEST_RESPONSE`] bytes.
 pub(super) struct Collected<'n, T> {
     items: Vec<T>,
     /// The memory of `items`.
@@ -39,10 +39,10 @@ impl<'n, T> Collected<'n, T> {
         let weight = |item: &T| size_of::<T>() + (self.heap_bytes)(item);
         self.bytes += weight(&item);
         self.items.push(item);
-        if self.bytes > LONGEST_ANSWER {
+        if self.bytes > LONGEST_RESPONSE {
             (self.narrow)(&mut self.items);
             self.bytes = self.items.iter().map(weight).sum();
-            if self.bytes > LONGEST_ANSWER / 2 {
+            if self.bytes > LONGEST_RESPONSE / 2 {
                 return Err(ReadError::TooLong);
             }
         }

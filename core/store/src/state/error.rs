@@ -134,7 +134,7 @@ pub enum ReadError {
     /// A response for the client.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The read would take more memory than [`LONGEST_ANSWER`](super::LONGEST_ANSWER).
+    /// The read would take more memory than [`LONGEST_RESPONSE`](super::LONGEST_RESPONSE).
     #[error("the range is too long to be read at once: ask for fewer keys")]
     TooLong,
     /// A failure of this node.

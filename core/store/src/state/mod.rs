@@ -83,7 +83,7 @@ pub use alarms::alarms;
 pub use auth::{Auth, ROOT, Rights, SharedAuth};
 use batch::HeldTransaction;
 pub use batch::{Batch, Durability, RevisionEvents};
-pub use change::{LONGEST_ANSWER, Listening};
+pub use change::{LONGEST_RESPONSE, Listening};
 pub use cluster_tables::{cluster, member, members, token, tokens, tombstones, trusted};
 pub use cluster_time::cluster_time;
 pub use command::{FEATURE_LEVEL, FORMAT, check, command, decode, is_brief};

@@ -506,8 +506,11 @@ mod tests {
             range_end: key(70),
             prev_kv: true,
         });
-        assert!(matches!(written.respond(read), Response::AnswerTooLarge));
-        assert!(matches!(written.respond(delete), Response::AnswerTooLarge));
+        assert!(matches!(written.respond(read), Response::ResponseTooLarge));
+        assert!(matches!(
+            written.respond(delete),
+            Response::ResponseTooLarge
+        ));
         assert_eq!(written.reader().range(&all).unwrap().count, 0);
     }
 

@@ -22,7 +22,7 @@ pub enum Response {
     /// A transaction took one of its branches.
     Txn(TxnResponse),
     /// A transaction or a delete ran, and its response is too large to be sent.
-    AnswerTooLarge,
+    ResponseTooLarge,
     /// History up to a revision is compacted.
     Compact(CompactionResponse),
     /// A lease was granted.

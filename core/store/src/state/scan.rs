@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rusqlite::blob::Blob;
 use rusqlite::{Connection, ErrorCode, MAIN_DB, OptionalExtension};
 
-use super::change::LONGEST_ANSWER;
+use super::change::LONGEST_RESPONSE;
 use super::checksum::Label;
 use super::collected::{Collected, Narrow};
 use super::error::{ReadError, StateError};
@@ -325,7 +325,7 @@ fn add_values(
     let mut bytes = 0;
     for FoundVersion { key, version } in found.take(slices.rows) {
         let stored = stored_value(connection, handle.take(), version.head)?;
-        if stored.len() > LONGEST_ANSWER {
+        if stored.len() > LONGEST_RESPONSE {
             // Only a damaged row can have such a length.
             return Err(missing(version.head).into());
         }

@@ -192,7 +192,7 @@ impl Staging {
             match &kept {
                 // A copy of the signing key would stay when the node loses its vote.
                 Some(kept) if name != RESERVE && name != CA_KEY => {
-                    disk.rename(&old, &kept.join(name))?
+                    disk.rename(&old, &kept.join(name))?;
                 }
                 _ => disk.remove(&old)?,
             }

@@ -400,7 +400,7 @@ fn role(word: &str) -> Role {
 
 fn show(response: &Response) -> String {
     match response {
-        Response::Blank | Response::AnswerTooLarge => String::new(),
+        Response::Blank | Response::ResponseTooLarge => String::new(),
         Response::Put(response) => show_put(response),
         Response::DeleteRange(response) => show_delete(response),
         Response::Txn(response) => {
