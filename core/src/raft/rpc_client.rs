@@ -24,7 +24,7 @@ use super::journal::PeerPosition;
 use super::log::Log;
 use super::peers::{Client, Peers};
 use super::snapshot::{Content, Outgoing};
-use super::types::{Snapshot, Types, Vote, term_of};
+use super::types::{Entry, Snapshot, Types, Vote, term_of};
 use crate::ids::NodeId;
 use crate::metrics::Histogram;
 use crate::proto::peer::{self, append_response, snapshot_request};
@@ -32,6 +32,7 @@ use crate::proto::store;
 use crate::runtime::{self, Elapsed};
 use crate::runtime::{fails, fault_point};
 use crate::state::Applied;
+use crate::transport::Windows;
 
 /// Makes a sender for each target.
 pub struct Network {
@@ -87,6 +88,16 @@ fn request<M>(message: M, timeout: Duration) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);
     request
+}
+
+/// How many round trips an append takes at least, because flow control admits one window in each.
+/// With the timeout of a single one, a large entry would never reach a distant follower.
+fn round_trips_for(entries: &[Entry]) -> u32 {
+    if runtime::planted!("bug/append.timeout-ignores-size") {
+        return 1;
+    }
+    let bytes: usize = entries.iter().map(|entry| entry.payload.weight()).sum();
+    u32::try_from(bytes).unwrap_or(u32::MAX) / Windows::PEER.stream + 1
 }
 
 /// The deadline of a snapshot. A transfer that makes no progress is given up long before.
@@ -253,7 +264,7 @@ impl RaftNetworkV2<Types> for Sender {
             .last()
             .map(|entry| entry.log_id)
             .or(append.prev_log_id);
-        let limit = option.hard_ttl().max(self.timeout);
+        let limit = option.hard_ttl().max(self.timeout) * round_trips_for(&append.entries);
         let call = self.peers.call(self.target);
         let began = runtime::now();
         let response = match runtime::timeout(limit, self.ask(&append)).await {
