@@ -25,7 +25,7 @@
 //! | [`paths`] | every path of both ports, and who may call it |
 //! | [`etcd`] | the etcd v3 services over any node |
 //! | [`join`] | how a machine becomes a member |
-//! | [`raft`] | openraft over SQLite |
+//! | [`raft`] | openraft, its log, and the state under it |
 //! | [`node`] | all of it together |
 
 pub mod etcd;

@@ -270,6 +270,7 @@ fn a_comparison_measures_the_figures_that_were_asked_for() {
     let output = ended(command);
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
+    assert!(said.contains("* one fsync: "), "{said}");
     let rows: Vec<&str> = said.lines().filter(|line| line.contains("| – |")).collect();
     assert_eq!(rows.len(), 9, "four for each load, and one: {said}");
     assert!(
@@ -368,16 +369,13 @@ fn a_foreign_directory_is_left_as_it_is() {
 fn a_node_whose_log_is_gone_or_damaged_does_not_start() {
     let place = Place::new();
     assert_eq!(place.serve(&["start"]).stop(), Some(0));
-    let log = place.data().join("log.db");
+    let name = "log.00000001.wal";
+    let log = place.data().join(name);
     let good = fs::read(&log).expect("the log");
-    for beside in ["log.db-wal", "log.db-shm"] {
-        // An orderly stop may have removed the files.
-        let _ = fs::remove_file(place.data().join(beside));
-    }
     let mut damaged = good.clone();
     damaged[..100].fill(0xA5);
     overwrite(&log, &damaged);
-    place.refusal(&["start"]).is(DATA_DIRECTORY, &["log.db"]);
+    place.refusal(&["start"]).is(DATA_DIRECTORY, &[name]);
     assert_eq!(
         fs::read(&log).expect("the log"),
         damaged,
@@ -386,7 +384,7 @@ fn a_node_whose_log_is_gone_or_damaged_does_not_start() {
     fs::remove_file(&log).expect("the log");
     place
         .refusal(&["start"])
-        .is(DATA_DIRECTORY, &["log.db", "join anew"]);
+        .is(DATA_DIRECTORY, &[name, "join anew"]);
     overwrite(&place.data().join("identity.json"), br#"{"format": 99}"#);
     place
         .refusal(&["start"])

@@ -158,7 +158,10 @@ fn recover(directory: &Path) -> Recovered {
 /// Changes the log of a stopped node. `step` is made of the last entry's term and index.
 fn change_log(directory: &Path, step: impl FnOnce(u64, u64) -> Step) {
     let place = Databases::new(directory, None);
-    let (mut journal, contents) = Journal::open(&place, OpenMode::MustExist).unwrap();
+    let record = Directory::new(runtime::disk(), directory.to_owned()).look(Beginning::Existing);
+    let node = record.unwrap().unwrap().identity.node;
+    let opened = Journal::open(runtime::disk(), &place, OpenMode::MustExist, node);
+    let (mut journal, contents) = opened.unwrap();
     let last = contents.last.unwrap();
     let step = step(types::term_of(&last), last.index);
     journal.write(&[step], &Piggyback::default()).unwrap();
@@ -178,36 +181,43 @@ async fn a_state_that_ends_before_the_log_begins_is_not_recovered() {
     );
 }
 
-/// The entries before the damage and the state are all that is needed.
+/// The state and the entries behind it are all that is needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_log_is_replaced_by_a_recovery() {
     let parent = tempfile::tempdir().unwrap();
     let whole = survivor(parent.path()).await;
     let extent = |directory: &Path| examine(directory).unwrap().survivor().extent;
+    let applied = extent(&whole);
+    // The state lacks this entry, so the recovery has to find it behind the damage.
+    change_log(&whole, |term, index| {
+        Step::Append(vec![types::Entry {
+            log_id: types::log_id(term, index + 1),
+            payload: types::Payload::default(),
+        }])
+    });
     let before = extent(&whole);
-    let log = whole.join("log.db");
-    for (case, damage) in [
-        (
-            "entry",
-            "UPDATE entry SET checksum = checksum + 1 WHERE idx = 3",
-        ),
-        ("hole", "DELETE FROM entry WHERE idx = 3"),
-        ("file", ""),
-    ] {
+    for case in ["bit", "block", "header", "head", "file"] {
         let directory = parent.path().join(case);
         copy(&whole, &directory);
-        let log = directory.join(log.file_name().unwrap());
-        if damage.is_empty() {
-            std::fs::write(&log, [7; 8192]).unwrap();
+        let name = if case == "head" {
+            "log.head"
         } else {
-            let connection = rusqlite::Connection::open(&log).unwrap();
-            assert_eq!(connection.execute(damage, []).unwrap(), 1);
+            "log.00000001.wal"
+        };
+        let mut bytes = std::fs::read(directory.join(name)).unwrap();
+        match case {
+            "bit" => bytes[4 * 4096 + 20] ^= 1,
+            "block" => bytes[4 * 4096..5 * 4096].fill(0),
+            "header" | "head" => bytes[..20].fill(7),
+            _ => bytes.fill(7),
         }
+        std::fs::write(directory.join(name), bytes).unwrap();
         let refused = Node::start(config(&directory), Beginning::Existing).await;
         assert!(refused.is_err(), "{case}");
         let found = examine(&directory).unwrap();
         assert!(!found.survivor().can_return);
-        assert_eq!(found.survivor().extent, before, "{case}");
+        let expected = if case == "file" { applied } else { before };
+        assert_eq!(found.survivor().extent, expected, "{case}");
         drop(found);
         recover(&directory);
         start(&directory).await;
@@ -389,8 +399,8 @@ type IsLost<'a> = &'a dyn Fn(&str) -> bool;
 async fn the_state_alone_is_enough_for_a_recovery() {
     let parent = tempfile::tempdir().unwrap();
     let whole = survivor(parent.path()).await;
-    let is_log = |name: &str| name.starts_with("log.db");
-    let is_database = |name: &str| name.contains(".db");
+    let is_log = |name: &str| name.starts_with("log.");
+    let is_database = |name: &str| name.contains(".db") || is_log(name);
     let cases: [(&str, IsLost<'_>); 3] = [
         ("no-log", &|name| is_log(name)),
         ("databases", &|name| !is_database(name)),
@@ -489,9 +499,7 @@ async fn a_first_node_whose_log_names_no_cluster_is_told_to_start_and_does() {
     Node::stop(node.unwrap()).await;
     let directory = with_empty_state(&directory, "early");
     // Only Raft's own first entry was written.
-    let log = rusqlite::Connection::open(directory.join("log.db")).unwrap();
-    log.execute("DELETE FROM entry WHERE idx > 0", []).unwrap();
-    drop(log);
+    change_log(&directory, |_, _| Step::TruncateFrom(1));
     let refused = examine(&directory).err().unwrap().to_string();
     assert!(
         refused.contains("created the cluster, start it"),

@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = files![
     "users",
     "crash",
     "every-write",
+    "torn-writes",
     "lagging",
     "roles",
     "leave-under-load",

@@ -88,6 +88,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Name of the SQLite VFS for this disk; `None` means that of the operating system.
     fn vfs(&self) -> Option<String>;
 
+    /// The unit in which bytes reach the device; a power of two. A torn write may harm a whole
+    /// block. Linux writes pages of 4 KiB, also to a device with smaller sectors.
+    fn block_bytes(&self) -> u64 {
+        4096
+    }
+
     /// Looks at `path`.
     ///
     /// # Errors

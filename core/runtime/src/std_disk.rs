@@ -260,7 +260,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let strange = parent.path().join(".data.new");
         StdDisk.create_directory(&strange).unwrap();
-        let file = strange.join("log.db");
+        let file = strange.join("state.db");
         StdDisk.write(&file, b"precious", Access::Private).unwrap();
         let data = parent.path().join("data");
         let refused = StdDisk.create_directory_with(&data, "inner");

@@ -16,9 +16,13 @@ use crate::metrics::Histogram;
 use crate::runtime::{self, Worker, watch};
 use crate::state::{Feed, State, StateError};
 
-/// The longest time that applied commands stay uncommitted in SQLite, even if nobody reads. An idle
-/// node thus has nothing left to write.
-const LONGEST: Duration = Duration::from_secs(1);
+/// The state is committed when nothing has used its transaction for this long. An idle node thus
+/// has nothing left to write.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The longest time that applied commands stay uncommitted in SQLite. A hot page is written once
+/// for all puts of this time. Under load the bound on held bytes comes first, and that bound limits
+/// what a restart has to apply again.
+const LONGEST: Duration = Duration::from_secs(30);
 
 /// The open transaction of the state, which readers do not see yet.
 pub struct DeferredCommit {
@@ -26,7 +30,7 @@ pub struct DeferredCommit {
     worker: Worker,
     status: Arc<Status>,
     feed: Feed,
-    /// Counts held batches. It wakes the task that commits them after [`LONGEST`].
+    /// Counts held batches. It wakes the task that commits them after a [`PAUSE`].
     held: watch::Sender<u64>,
     commit_times: Arc<Histogram>,
 }
@@ -183,7 +187,14 @@ async fn commit_later(
     commit_times: Arc<Histogram>,
 ) {
     while held.changed().await.is_ok() {
-        runtime::sleep(LONGEST).await;
+        let latest = runtime::now() + LONGEST;
+        loop {
+            let before = *held.borrow();
+            runtime::sleep(PAUSE).await;
+            if *held.borrow() == before || runtime::now() >= latest {
+                break;
+            }
+        }
         if !status.holding.load(Ordering::SeqCst) {
             continue;
         }

@@ -1,8 +1,8 @@
 //! Keeps a restarted node from electing a leader that lacks what this node has acknowledged.
 //!
 //! The rollback check compares this node's disk with what its peers remember of it. The peers
-//! persist that memory once a second at most, so a peer that lost its power has forgotten the last
-//! moments. If this node's disk was rolled back by the same moments, nobody notices. This node
+//! persist that memory only with their next write, so a peer that lost its power has forgotten the
+//! last moments. If this node's disk was rolled back by the same moments, nobody notices. This node
 //! would then vote for a candidate that lacks a committed entry.
 //!
 //! A peer that counted on an acknowledgement of this node has the entry in its own log. So after a

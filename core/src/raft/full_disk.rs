@@ -23,12 +23,8 @@ use crate::state::reader_pool::Readers;
 use crate::state::{State, StateError, frees_space};
 use crate::storage::free_pages::Shrink;
 
-/// Free space that deletions may not use, because the log and its write-ahead log need it.
+/// Free space that deletions may not use, because the log needs it.
 const KEPT_BYTES: u64 = 8 << 20;
-
-/// The most disk space that a rewrite of the log may take. A longer log is not rewritten: no entry
-/// can be added during a rewrite, and most of its free pages will be needed again.
-const LOG_REWRITE_BYTES: u64 = 24 << 20;
 
 /// Decides which commands a node takes when its disk is nearly full.
 pub struct FullDisk {
@@ -88,11 +84,10 @@ impl FullDisk {
     }
 }
 
-/// Gives the free pages of a node's databases back to the file system.
+/// Gives the spare segments of the log and the free pages of the state back to the file system.
 pub struct Defragmenter {
     pub(super) log: Log,
     pub(super) state: DeferredCommit,
-    pub(super) directory: PathBuf,
 }
 
 impl Defragmenter {
@@ -101,9 +96,7 @@ impl Defragmenter {
     /// # Errors
     /// When a database cannot be written.
     pub async fn step(&self) -> io::Result<Shrink> {
-        let free = runtime::disk().free_bytes(&self.directory)?;
-        let room = free.saturating_sub(KEPT_BYTES).min(LOG_REWRITE_BYTES);
-        self.log.give_back(room).await?;
+        self.log.give_back().await?;
         let shrunk = self.state.run(State::give_back);
         shrunk
             .await

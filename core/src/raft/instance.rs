@@ -17,7 +17,7 @@ use super::log::Log;
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use super::state_machine::Progress;
-use super::stores::{LAYOUTS, cause_of};
+use super::stores::cause_of;
 use super::types::{Metrics, NodeRaft, term_of};
 use crate::event::Event;
 use crate::proto::{peer, store};
@@ -114,7 +114,7 @@ impl CurrentInstance {
     /// Why the instance ended by itself, or can do no more than follow its leader.
     pub(super) fn ended(&self, databases: &Databases) -> Option<String> {
         let fatal = self.raft().map(|raft| end_of(&raft));
-        let stores = || LAYOUTS.iter().find_map(|layout| databases.ended(layout));
+        let stores = || databases.ended();
         let lost = || {
             let lost = self.with(|instance| instance.deferred.is_lost());
             lost.unwrap_or_default()

@@ -1,8 +1,8 @@
-//! openraft's log store: one ordered queue, written with one transaction and one fsync per batch.
+//! openraft's log store: one ordered queue, with one write and one fsync per batch.
 //!
 //! openraft pipelines. It calls `append` about once for each write and goes on before the entries
 //! are durable. So `append` only puts the entries into memory, where readers find them at once, and
-//! into a queue. One task takes the whole queue, writes it in one transaction, and completes the
+//! into a queue. One task takes the whole queue, writes it as one batch, and completes the
 //! callbacks after the fsync. The next queue fills meanwhile: that is the group commit, and it
 //! grows with the load.
 //!
@@ -10,7 +10,7 @@
 //!   before their call returns.
 //! * The committed id and the positions of peers go with the next write. They never cause an fsync
 //!   of their own.
-//! * Reads hide rows that were purged or truncated but are still in the database.
+//! * Reads hide entries that were purged or truncated but are still on the disk.
 //! * Any error is final for this Raft instance. After a failed fsync it is unknown which pages are
 //!   on the disk, so the store refuses everything that follows.
 //!
@@ -29,7 +29,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
 
 use super::invariants::StateProgress;
-use super::journal::{Journal, JournalReader, LAYOUT, PeerPosition, checkpointer};
+use super::journal::{Journal, JournalReader, PeerPosition};
 use super::log_memory::{Job, Memory, pair};
 use super::log_size::FreeSpace;
 use super::log_writer::write_queue;
@@ -37,7 +37,8 @@ use super::types::{Entry, LogId, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};
-use crate::runtime::{self, Instant, planted, watch};
+use crate::runtime::{self, planted, watch};
+use crate::storage::file_names::LOG_HEAD;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// One read for replication, or ahead of the state machine, returns at most this many bytes.
@@ -73,7 +74,7 @@ impl Drop for Handle {
 pub(super) struct LogShared {
     pub(super) me: NodeId,
     memory: Mutex<Memory>,
-    reader: Mutex<JournalReader>,
+    reader: JournalReader,
     /// Wakes the writer.
     pub(super) queued: Notify,
     /// Changes after each write.
@@ -102,10 +103,15 @@ impl Log {
     /// Opens the log of the node `me` and starts its writer.
     ///
     /// # Errors
-    /// When the database cannot be opened or is damaged.
-    pub fn open(databases: &Databases, mode: OpenMode, me: NodeId) -> Result<Self, DatabaseError> {
-        let (journal, contents) = Journal::open(databases, mode)?;
-        let reader = JournalReader::open(databases)?;
+    /// When the log cannot be opened or is damaged.
+    pub async fn open(
+        databases: &Databases,
+        mode: OpenMode,
+        me: NodeId,
+    ) -> Result<Self, DatabaseError> {
+        let place = databases.clone();
+        let open = move || Journal::open(runtime::disk(), &place, mode, me);
+        let (journal, contents) = runtime::blocking(open).await?;
         runtime::observe(|| Event::LogOpened {
             node: me.0,
             vote: contents.vote.map(|vote| {
@@ -120,21 +126,17 @@ impl Log {
         let shared = Arc::new(LogShared {
             me,
             memory: Mutex::new(Memory::new(contents)),
-            reader: Mutex::new(reader),
+            reader: journal.reader(),
             queued: Notify::new(),
             flushed: watch::channel(()).0,
             sync_micros: AtomicU64::new(0),
             usual_sync_micros: AtomicU64::new(0),
-            sync_times: databases.commit_times(&LAYOUT),
+            sync_times: databases.commit_times(LOG_HEAD),
             led_term: AtomicU64::new(0),
             leaders: Counter::default(),
             unwritten: Arc::default(),
         });
-        drop(runtime::spawn(write_queue(
-            Arc::clone(&shared),
-            journal,
-            checkpointer(databases),
-        )));
+        drop(runtime::spawn(write_queue(Arc::clone(&shared), journal)));
         Ok(Self {
             handle: Arc::new(Handle { shared }),
         })
@@ -284,21 +286,17 @@ impl Log {
     /// When the log cannot be written any more.
     pub async fn flush(&self) -> io::Result<()> {
         let (done, response) = oneshot::channel();
-        self.push(|memory| {
-            memory.piggyback_due = Instant::default();
-            Job::Piggyback { done }
-        })?;
+        self.push(|_| Job::Piggyback { done })?;
         response.await.map_err(io::Error::other)?
     }
 
-    /// Gives free pages of the file back to the file system, if the log is short enough to be
-    /// written anew within `room` bytes of disk.
+    /// Gives the segments that wait to be recycled back to the file system.
     ///
     /// # Errors
     /// When the log cannot be written any more.
-    pub async fn give_back(&self, room: u64) -> io::Result<()> {
+    pub async fn give_back(&self) -> io::Result<()> {
         let (done, response) = oneshot::channel();
-        self.push(|_| Job::GiveBack { room, done })?;
+        self.push(|_| Job::GiveBack { done })?;
         response.await.map_err(io::Error::other)?
     }
 
@@ -350,12 +348,9 @@ impl Log {
             return Ok(tail);
         }
         let shared = Arc::clone(&self.handle.shared);
-        let mut entries = runtime::blocking(move || {
-            let reader = shared.reader.lock().unwrap_or_else(PoisonError::into_inner);
-            reader.read(from..to, max_bytes)
-        })
-        .await
-        .map_err(io::Error::other)?;
+        let mut entries = runtime::blocking(move || shared.reader.read(from..to, max_bytes))
+            .await
+            .map_err(io::Error::other)?;
         self.memory().check_begins(from..to, entries.first())?;
         // If the read from disk stopped at `max_bytes`, the tail is not contiguous with it. A log
         // that starts after `from` has no entries on disk in this range.
@@ -516,6 +511,7 @@ mod tests {
     use futures_util::{StreamExt as _, TryStreamExt as _};
 
     use super::*;
+    use crate::raft::journal::tests::{create, flip, inspect};
     use crate::raft::journal::{Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
 
@@ -534,25 +530,28 @@ mod tests {
             term: 1,
             last: (1, index),
         };
-        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1))
+            .await
+            .unwrap();
         log.remember(NodeId(2), position(1));
         log.save_vote(&Vote::new(1, NodeId(1))).await.unwrap();
-        // The position changes within the same second, so no other write carries it to the disk.
-        log.remember(NodeId(2), position(7));
         log.save_vote(&Vote::new(2, NodeId(1))).await.unwrap();
         // A committed id counts only as far as there are entries.
         let entries: Vec<Entry> = (0..6).map(entry).collect();
         log.append(entries, IOFlushed::noop()).await.unwrap();
         log.save_committed(Some(log_id(1, 5))).await.unwrap();
+        log.wait_durable(5).await.unwrap();
+        // No other write carries this position to the disk.
+        log.remember(NodeId(2), position(7));
         log.flush().await.unwrap();
-        let (_, on_disk) = Journal::open(&databases, OpenMode::MustExist).unwrap();
+        let on_disk = inspect(directory.path()).contents;
         assert_eq!(on_disk.peer_positions, [(NodeId(2), position(7))]);
         assert_eq!(on_disk.committed, Some(log_id(1, 5)));
         assert_eq!(on_disk.vote, Some(Vote::new(2, NodeId(1))));
         // The queued purge is carried out even though nothing else is to be written.
         log.purge(log_id(1, 3)).await.unwrap();
         log.flush().await.unwrap();
-        let (_, on_disk) = Journal::open(&databases, OpenMode::MustExist).unwrap();
+        let on_disk = inspect(directory.path()).contents;
         assert_eq!(on_disk.purged, Some(log_id(1, 3)));
     }
 
@@ -562,10 +561,10 @@ mod tests {
     async fn entries_to_apply_are_read_in_pieces() {
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let (mut journal, _) = Journal::open(&databases, OpenMode::CreateIfMissing).unwrap();
+        let mut journal = create(&databases);
         let large = |index| Entry {
             payload: Payload {
-                command: Some(vec![1; READ_BYTES / 2].into()),
+                command: Some(vec![index as u8; READ_BYTES / 2].into()),
                 membership: None,
             },
             ..entry(index)
@@ -575,7 +574,9 @@ mod tests {
             .write(&[Step::Append(entries.clone())], &Piggyback::default())
             .unwrap();
         drop(journal);
-        let mut log = Log::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::MustExist, NodeId(1))
+            .await
+            .unwrap();
         let whole: Vec<Entry> = log
             .entries_stream(1..100)
             .await
@@ -584,9 +585,7 @@ mod tests {
             .unwrap();
         assert_eq!(whole, entries);
 
-        let beside = rusqlite::Connection::open(databases.path(LAYOUT.file));
-        let flip = "UPDATE entry SET command = zeroblob(length(command)) WHERE idx = 7";
-        assert_eq!(beside.unwrap().execute(flip, []).unwrap(), 1);
+        flip(directory.path(), &[7; 100]);
         let stream = log.entries_stream(1..=9).await;
         let read: Vec<_> = stream.map_ok(|entry| entry.log_id.index).collect().await;
         let (damaged, sound) = read.split_last().unwrap();
@@ -600,7 +599,9 @@ mod tests {
     async fn entries_wait_for_the_disk_until_they_are_on_it() {
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1))
+            .await
+            .unwrap();
         let waiting = log.unwritten();
         // On one thread the writer cannot run before the test awaits something.
         let entries: Vec<Entry> = (0..6).map(entry).collect();
@@ -612,23 +613,19 @@ mod tests {
         assert_eq!(waiting.load(Ordering::Relaxed), 0);
     }
 
-    /// Tests group commit. Each transaction writes at least one page, so a small WAL shows that the
-    /// appends shared transactions.
+    /// Tests group commit. Each batch takes a block, so few bytes show that appends shared batches.
     #[tokio::test]
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the test looks at the file itself"
-    )]
-    async fn queued_appends_are_written_in_one_transaction() {
+    async fn queued_appends_are_written_in_one_batch() {
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+        let mut log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1))
+            .await
+            .unwrap();
         for index in 0..200 {
             log.append([entry(index)], IOFlushed::noop()).await.unwrap();
         }
         log.save_vote(&Vote::new(1, NodeId(1))).await.unwrap();
-        let written = directory.path().join(format!("{}-wal", LAYOUT.file));
-        let bytes = std::fs::metadata(written).unwrap().len();
+        let bytes = inspect(directory.path()).contents.bytes;
         assert!((1..200 * 1024).contains(&bytes), "{bytes}");
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::mem::take;
 use std::ops::Range;
-use std::time::Duration;
 
 use openraft::storage::IOFlushed;
 use prost::Message as _;
@@ -21,8 +20,6 @@ use crate::runtime::Instant;
 
 /// The most bytes of durable entries that stay in memory. Followers that keep up read them next.
 const TAIL_BYTES: usize = 4 << 20;
-/// The committed id and the positions of peers are written no more often than this.
-const PIGGYBACK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Numbers the appends. An index can recur after a truncation, but a sequence number cannot.
 type Sequence = u64;
@@ -40,7 +37,6 @@ pub(super) struct Memory {
     pub(super) committed: Option<LogId>,
     pub(super) peer_positions: BTreeMap<NodeId, PeerPosition>,
     piggyback: Piggyback,
-    pub(super) piggyback_due: Instant,
     pub(super) queue: Vec<Job>,
     /// When the oldest waiting job was queued, or when the last write ended if that was later. None
     /// while no job waits.
@@ -79,9 +75,8 @@ pub(super) enum Job {
     Purge {
         to: LogId,
     },
-    /// Gives free pages back to the file system.
+    /// Gives spare segments back to the file system.
     GiveBack {
-        room: u64,
         done: oneshot::Sender<io::Result<()>>,
     },
     /// Writes only the [`Piggyback`], which would otherwise wait for the next write.
@@ -97,7 +92,7 @@ impl Job {
             Self::Vote { vote, .. } => Step::Vote(*vote),
             Self::Truncate { from, .. } => Step::TruncateFrom(*from),
             Self::Purge { to } => Step::PurgeTo(*to),
-            Self::GiveBack { room, .. } => Step::GiveBack(*room),
+            Self::GiveBack { .. } => Step::GiveBack,
             Self::Piggyback { .. } => return None,
         })
     }
@@ -137,7 +132,7 @@ impl Job {
             // The caller may be gone with its Raft instance.
             Self::Vote { done, .. }
             | Self::Truncate { done, .. }
-            | Self::GiveBack { done, .. }
+            | Self::GiveBack { done }
             | Self::Piggyback { done } => {
                 drop(done.send(outcome));
             }
@@ -178,7 +173,6 @@ impl Memory {
             committed: contents.committed,
             peer_positions: contents.peer_positions.into_iter().collect(),
             piggyback: Piggyback::default(),
-            piggyback_due: Instant::default(),
             queue: Vec::new(),
             waits_since: None,
             sequence: 0,
@@ -239,9 +233,8 @@ impl Memory {
     }
 
     pub(super) fn remember(&mut self, node: NodeId, position: PeerPosition) {
-        let known = self.peer_positions.entry(node).or_insert(position);
-        if *known <= position {
-            *known = position;
+        if self.peer_positions.get(&node) < Some(&position) {
+            self.peer_positions.insert(node, position);
             self.piggyback.set(node, position);
         }
     }
@@ -360,27 +353,19 @@ impl Memory {
         Job::Purge { to }
     }
 
-    /// Takes the piggyback for a write at `now`. It is written once a second at most, because each
-    /// of its parts dirties a page of its own, and all of them may safely be stale.
-    fn take_piggyback(&mut self, now: Instant) -> Piggyback {
-        if now < self.piggyback_due {
-            return Piggyback::default();
-        }
-        self.piggyback_due = now + PIGGYBACK_PERIOD;
-        take(&mut self.piggyback)
-    }
-
-    /// Takes all that waits to be written at `now`, if something does.
-    pub(super) fn take_queue(&mut self, now: Instant) -> Option<(Vec<Job>, Piggyback)> {
+    /// Takes all that waits to be written, if something does.
+    pub(super) fn take_queue(&mut self) -> Option<(Vec<Job>, Piggyback)> {
         if self.queue.is_empty() {
             return None;
         }
         let jobs = take(&mut self.queue);
-        Some((jobs, self.take_piggyback(now)))
+        Some((jobs, take(&mut self.piggyback)))
     }
 
-    /// Notes that `jobs` are on the disk.
-    pub(super) fn note_written(&mut self, jobs: &[Job]) {
+    /// Notes that `jobs` are on the disk, where they take `bytes`.
+    pub(super) fn note_written(&mut self, jobs: &[Job], bytes: u64) {
+        let counted: usize = jobs.iter().map(Job::bytes).sum();
+        self.size.pad(bytes.saturating_sub(counted as u64));
         let sequences = jobs.iter().filter_map(|job| match job {
             Job::Append { sequence, .. } => Some(*sequence),
             _ => None,

@@ -7,9 +7,8 @@
 
 use std::collections::VecDeque;
 
-/// A log of more bytes is cut. Thirty thousand entries of a kilobyte stay below this, and most
-/// objects of Kubernetes are smaller, so Kubernetes meets only the limit on the count. A node reads
-/// a log of this size within a second when it starts.
+/// A log of more bytes is cut. A batch takes at least a block of 4 KiB, so this is 16,384 entries
+/// that came one at a time. A node reads its whole log when it starts.
 pub const MOST_BYTES: u64 = 64 << 20;
 /// The newest bytes that stay when the log is cut. A node that was restarted meanwhile gets
 /// entries, not the whole state.
@@ -97,6 +96,14 @@ impl LogSize {
                 last: index,
                 bytes,
             }),
+        }
+    }
+
+    /// Adds bytes that the newest entries take on the disk beside their own.
+    pub fn pad(&mut self, bytes: u64) {
+        if let Some(last) = self.stretches.back_mut() {
+            last.bytes += bytes;
+            self.bytes += bytes;
         }
     }
 

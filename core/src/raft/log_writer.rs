@@ -1,40 +1,22 @@
-//! The one task that writes the log: group commit, and checkpoints beside it.
+//! The one task that writes the log: group commit, and the recycling of segments beside it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::journal::{Journal, Piggyback, Step};
+use super::journal::{Journal, Piggyback, Recycling, Step};
 use super::log::{LogShared, failed};
 use super::log_memory::Job;
 use crate::event::Event;
 use crate::runtime::fault_point;
 use crate::runtime::{self, Worker, planted};
-use crate::storage::sqlite::{Checkpointer, DatabaseError};
-
-/// Bytes of entries after which a checkpoint moves the write-ahead log into the database.
-const CHECKPOINT_BYTES: usize = 2 << 20;
+use crate::storage::sqlite::DatabaseError;
 
 /// Writes what is queued until the log is closed and the queue is empty, or until the first error.
-pub(super) async fn write_queue(
-    shared: Arc<LogShared>,
-    journal: Journal,
-    checkpointer: Checkpointer,
-) {
-    let (writer, cleaner) = (
-        runtime::worker("log-writer"),
-        runtime::worker("log-checkpoint"),
-    );
-    let (journal, checkpointer) = (
-        Arc::new(Mutex::new(journal)),
-        Arc::new(Mutex::new(checkpointer)),
-    );
-    // Opening the log has checkpointed what an earlier run left.
-    let mut unmoved = 0;
-    // A checkpoint moves most of the write-ahead log concurrently with the writes. A second
-    // checkpoint, between two writes, moves the pages added meanwhile. SQLite starts the file over
-    // only if a write finds everything moved. Without that the file would grow for as long as the
-    // load lasts, and each fsync would have to write its new length too.
-    let nearly_moved = Arc::new(AtomicBool::new(false));
+pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
+    let writer = runtime::worker("log-writer");
+    let recycler = runtime::worker("log-recycler");
+    let journal = Arc::new(Mutex::new(journal));
+    let is_recycling = Arc::new(AtomicBool::new(false));
     while let Some((jobs, piggyback)) = next_write(&shared).await {
         for job in &jobs {
             if let Job::Truncate { from, .. } = job {
@@ -42,19 +24,15 @@ pub(super) async fn write_queue(
             }
         }
         fault_point!("buggify/log.taken");
-        unmoved += jobs.iter().map(Job::bytes).sum::<usize>();
         let steps: Vec<Step> = jobs.iter().filter_map(Job::step).collect();
         let began = runtime::now();
-        let written = {
+        let (written, recycling) = {
             let journal = Arc::clone(&journal);
-            writer
-                .run(move || {
-                    journal
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .write(&steps, &piggyback)
-                })
-                .await
+            let write = move || {
+                let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
+                (journal.write(&steps, &piggyback), journal.recycling())
+            };
+            writer.run(write).await
         };
         let took = runtime::now() - began;
         shared.sync_times.observe(took);
@@ -65,36 +43,22 @@ pub(super) async fn write_queue(
         if !finish(&shared, jobs, written) {
             return;
         }
-        if nearly_moved.swap(false, Ordering::Relaxed) {
-            move_pages(&writer, &checkpointer).await;
-        }
-        if unmoved >= CHECKPOINT_BYTES {
-            unmoved = 0;
-            let (cleaner, checkpointer) = (cleaner.clone(), Arc::clone(&checkpointer));
-            let nearly_moved = Arc::clone(&nearly_moved);
-            // Checkpoints run in order on their own worker thread, concurrently with the next
-            // writes.
-            drop(runtime::spawn(async move {
-                move_pages(&cleaner, &checkpointer).await;
-                nearly_moved.store(true, Ordering::Relaxed);
-            }));
+        if let Some(recycling) = recycling
+            && !is_recycling.swap(true, Ordering::Relaxed)
+        {
+            let task = recycle(recycler.clone(), recycling, Arc::clone(&is_recycling));
+            drop(runtime::spawn(task));
         }
     }
 }
 
-/// Moves the write-ahead log into the database. After an error the next write is refused, which
-/// ends this instance.
-async fn move_pages(worker: &Worker, checkpointer: &Arc<Mutex<Checkpointer>>) {
-    let checkpointer = Arc::clone(checkpointer);
-    let moved = worker.run(move || {
-        checkpointer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .run()
-    });
-    if let Err(error) = moved.await {
-        tracing::warn!(%error, "the log's write-ahead file could not be moved into the database");
+/// Runs concurrently with the next writes. After an error the next write is refused, which ends
+/// this instance.
+async fn recycle(worker: Worker, recycling: Recycling, is_recycling: Arc<AtomicBool>) {
+    if let Err(error) = worker.run(move || recycling.run()).await {
+        tracing::warn!(%error, "the segments of the log could not be recycled");
     }
+    is_recycling.store(false, Ordering::Relaxed);
 }
 
 /// Waits until something is queued and takes all of it. None when the log is closed.
@@ -102,7 +66,7 @@ async fn next_write(shared: &LogShared) -> Option<(Vec<Job>, Piggyback)> {
     loop {
         {
             let mut memory = shared.memory();
-            if let Some(taken) = memory.take_queue(runtime::now()) {
+            if let Some(taken) = memory.take_queue() {
                 return Some(taken);
             }
             if memory.closed {
@@ -115,7 +79,8 @@ async fn next_write(shared: &LogShared) -> Option<(Vec<Job>, Piggyback)> {
 
 /// Notes what is durable and wakes the tasks that wait for it. Returns false when the log is broken
 /// from now on.
-fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>) -> bool {
+fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<u64, DatabaseError>) -> bool {
+    let bytes = written.as_ref().copied().unwrap_or_default();
     let failure = written
         .err()
         .filter(|_| !planted!("bug/log.write-error-ignored"));
@@ -130,7 +95,7 @@ fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<(), DatabaseError>
             // Raft waits for its vote.
             jobs.append(&mut memory.queue);
         } else {
-            memory.note_written(&jobs);
+            memory.note_written(&jobs, bytes);
         }
         memory.waits_since = (!memory.queue.is_empty()).then(runtime::now);
     }

@@ -1,4 +1,4 @@
-//! Raft over SQLite, by openraft.
+//! Raft by openraft, with the log in files of its own and the state in SQLite.
 //!
 //! openraft decides. This room stores, sends and applies for it. `core/docs/raft.md` has the fault
 //! model, and every departure from the Raft paper and from openraft's defaults.
@@ -22,7 +22,7 @@
 //! | `pace.rs`, `pacer.rs` | the interval of the moment, openraft's clock, and the task that moves them |
 //! | `convert.rs`, `response_codec.rs` | conversions to our protobuf, for disk and wire |
 //! | `message_checks.rs` | checks of messages from peers |
-//! | `journal.rs` | the log in SQLite, synchronous |
+//! | `journal` | the log in its segments on disk, synchronous |
 //! | `log.rs`, `log_memory.rs`, `log_writer.rs` | openraft's log store: queue, group commit, memory |
 //! | `log_size.rs` | the bytes of the log, and where it is cut |
 //! | `full_disk.rs` | writes that a nearly full disk still takes, and how it gets space back |
@@ -43,7 +43,7 @@
 //! | `leadership.rs` | the leader, and how leadership is transferred |
 //! | `reconfigure.rs` | changes of the membership |
 //! | `instance.rs` | the running openraft instance |
-//! | `stores.rs` | the two databases of a replica, and how they are opened |
+//! | `stores.rs` | log and state of a replica, and how they are opened |
 //! | `upkeep.rs` | removes from log and state what is no longer needed |
 //! | `problem.rs` | why a node takes no writes |
 //! | `replica.rs` | all of it together, as something that can end and start again |

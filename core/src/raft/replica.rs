@@ -25,7 +25,7 @@ use super::rpc_client::Network;
 use super::runtime::with_pace;
 use super::snapshot::Incoming;
 use super::state_machine::{Progress, StateMachine};
-use super::stores::{OpenStores, StartError, Stores, is_open};
+use super::stores::{OpenStores, StartError, Stores};
 use super::types::{LogId, Metrics, NodeRaft, StoredMembership, Vote};
 use super::upkeep::Upkeep;
 use crate::ids::{NodeId, Revision};
@@ -81,7 +81,7 @@ impl Replica {
             rollback_check: RollbackCheck::new(Arc::clone(&instance), Arc::clone(&peers)),
             leadership: Leadership::new(Arc::clone(&instance), Arc::clone(&peers), pause.clone()),
             reconfigure: Reconfigure::new(Arc::clone(&instance)),
-            upkeep: Upkeep::new(Arc::clone(&instance), databases.clone()),
+            upkeep: Upkeep::new(Arc::clone(&instance)),
             databases,
             peers,
             instance,
@@ -581,7 +581,7 @@ impl Replica {
     async fn release(&self) {
         *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let deadline = runtime::now() + self.timing().request_timeout();
-        while is_open(&self.databases) && runtime::now() < deadline {
+        while self.databases.is_in_use() && runtime::now() < deadline {
             runtime::sleep(self.timing().floor() / 4).await;
         }
     }

@@ -421,7 +421,8 @@ mod tests {
     use crate::ids::NodeId;
     use crate::proto::etcdserverpb::PutRequest;
     use crate::proto::store::command::Body;
-    use crate::raft::journal::{self, Journal, Piggyback, Step};
+    use crate::raft::journal::tests::{create, flip};
+    use crate::raft::journal::{Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
     use crate::state::command;
     use crate::storage::sqlite::OpenMode;
@@ -435,11 +436,11 @@ mod tests {
         const LARGE: usize = 1 << 20;
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let (mut journal, _) = Journal::open(&databases, OpenMode::CreateIfMissing).unwrap();
+        let mut journal = create(&databases);
         let entry = |index| {
             let put = Body::Put(PutRequest {
                 key: b"key".to_vec().into(),
-                value: vec![1; LARGE].into(),
+                value: vec![index as u8; LARGE].into(),
                 ..PutRequest::default()
             });
             let payload = Payload {
@@ -456,8 +457,9 @@ mod tests {
         let entries: Vec<Entry> = (0..20).map(entry).collect();
         journal.write(&[Step::Append(entries)], &piggyback).unwrap();
         drop(journal);
-        let log = Log::open(&databases, OpenMode::MustExist, NodeId(1)).unwrap();
-        let beside = rusqlite::Connection::open(databases.path(journal::LAYOUT.file)).unwrap();
+        let log = Log::open(&databases, OpenMode::MustExist, NodeId(1))
+            .await
+            .unwrap();
         let catch_up = async || {
             let state = Arc::new(Mutex::new(
                 State::open(&databases, OpenMode::CreateIfMissing).unwrap(),
@@ -469,13 +471,12 @@ mod tests {
             let applied = lock(&state).applied().log_id.map(|id| id.index);
             (caught_up.map_err(|error| error.to_string()), applied)
         };
-        let flip = "UPDATE entry SET checksum = 4294967295 - checksum WHERE idx = 15";
-        assert_eq!(beside.execute(flip, []).unwrap(), 1);
+        let (file, intact) = flip(directory.path(), &[15; 100]);
         let (caught_up, applied) = catch_up().await;
         let damage = caught_up.unwrap_err();
         assert!(damage.contains("entry 15"), "{damage}");
         assert!(applied.is_some_and(|index| (3..15).contains(&index)));
-        assert_eq!(beside.execute(flip, []).unwrap(), 1);
+        file.write_at(0, &intact).unwrap();
         while databases.open_connections(&LAYOUT) > 0 {
             runtime::sleep(std::time::Duration::from_millis(1)).await;
         }
@@ -539,7 +540,9 @@ mod tests {
         ) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<Real>> {
             let directory = tempfile::tempdir().unwrap();
             let databases = Databases::new(directory.path(), None);
-            let log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1)).unwrap();
+            let log = Log::open(&databases, OpenMode::CreateIfMissing, NodeId(1))
+                .await
+                .unwrap();
             let state = Arc::new(Mutex::new(
                 State::open(&databases, OpenMode::CreateIfMissing).unwrap(),
             ));

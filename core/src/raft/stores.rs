@@ -1,18 +1,15 @@
-//! A replica's two databases, log and state, opened so that the log continues where the state ends.
+//! A replica's two stores, log and state, opened so that the log continues where the state ends.
 
 use std::io;
 use std::sync::Arc;
 
-use super::journal::{self, Journal, PeerPosition};
+use super::journal::{Journal, PeerPosition};
 use super::log::Log;
 use crate::ids::NodeId;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{self, State, StateError};
-use crate::storage::sqlite::{DatabaseError, Databases, Layout, OpenMode};
-
-/// The databases of a replica.
-pub(super) const LAYOUTS: [&Layout; 2] = [&journal::LAYOUT, &state::LAYOUT];
+use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// How a replica's stores are opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +35,7 @@ impl Stores {
 /// Why a replica did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A database cannot be used.
+    /// The log or the state's database cannot be used.
     #[error(transparent)]
     Database(#[from] DatabaseError),
     /// The state cannot be used.
@@ -92,7 +89,7 @@ pub(super) fn cause_of(error: impl std::fmt::Display) -> String {
     message.unwrap_or_default().to_owned()
 }
 
-/// The open databases of a replica.
+/// The open stores of a replica.
 pub(super) struct OpenStores {
     pub(super) log: Log,
     pub(super) state: State,
@@ -109,8 +106,8 @@ impl OpenStores {
         node: NodeId,
     ) -> Result<Self, StartError> {
         let rewritten = databases.clone();
-        let unmoved = runtime::blocking(move || rewrite_wals(&rewritten)).await?;
-        let log = Log::open(databases, stores.mode(), node)?;
+        let unmoved = runtime::blocking(move || rewrite_wal(&rewritten)).await?;
+        let log = Log::open(databases, stores.mode(), node).await?;
         let mut state = State::open(databases, stores.mode())?;
         // openraft purges its log up to the state's applied id without asking, so the state has to
         // be durable first.
@@ -126,30 +123,21 @@ impl OpenStores {
     }
 }
 
-/// Creates the stores of a node that will receive everything from others.
+/// Creates the stores of the node `me`, which will receive everything from others.
 ///
 /// # Errors
 /// When they cannot be created.
-pub fn make_stores(databases: &Databases) -> Result<(), StartError> {
-    rewrite_wals(databases)?;
-    Journal::open(databases, OpenMode::CreateIfMissing)?;
+pub fn make_stores(databases: &Databases, me: NodeId) -> Result<(), StartError> {
+    rewrite_wal(databases)?;
+    Journal::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
     State::open(databases, OpenMode::CreateIfMissing)?.make_durable()?;
     Ok(())
 }
 
-/// Whether something still has one of the databases open.
-pub(super) fn is_open(databases: &Databases) -> bool {
-    LAYOUTS
-        .iter()
-        .any(|layout| databases.open_connections(layout) > 0)
-}
-
-/// Rewrites both write-ahead logs, so that what the stores read from them is durable. Returns the
-/// bytes of the state's write-ahead log.
-fn rewrite_wals(databases: &Databases) -> Result<usize, DatabaseError> {
-    let disk = runtime::disk();
-    databases.rewrite_wal(&*disk, &journal::LAYOUT)?;
-    let unmoved = databases.rewrite_wal(&*disk, &state::LAYOUT)?;
+/// Rewrites the state's write-ahead log, so that what SQLite reads from it is durable. Returns its
+/// bytes.
+fn rewrite_wal(databases: &Databases) -> Result<usize, DatabaseError> {
+    let unmoved = databases.rewrite_wal(&*runtime::disk(), &state::LAYOUT)?;
     Ok(usize::try_from(unmoved).unwrap_or(usize::MAX))
 }
 

@@ -10,7 +10,6 @@ use super::log_size::{FreeSpace, cut};
 use super::types::LogId;
 use crate::runtime;
 use crate::state::{State, Sweep, Usage};
-use crate::storage::sqlite::Databases;
 
 /// How many versions of keys one step of the sweep after a compaction examines.
 const SWEEP: u32 = 1_000;
@@ -18,15 +17,11 @@ const SWEEP: u32 = 1_000;
 /// Removes from log and state what is no longer needed.
 pub struct Upkeep {
     instance: Arc<CurrentInstance>,
-    databases: Databases,
 }
 
 impl Upkeep {
-    pub(super) fn new(instance: Arc<CurrentInstance>, databases: Databases) -> Self {
-        Self {
-            instance,
-            databases,
-        }
+    pub(super) fn new(instance: Arc<CurrentInstance>) -> Self {
+        Self { instance }
     }
 
     /// Deletes history behind the compacted revision, in small steps between other writes, until
@@ -55,13 +50,12 @@ impl Upkeep {
         deferred.run(State::usage).await.ok()
     }
 
-    /// Gives free pages of the databases back to the file system, while Raft runs.
+    /// Gives unused space of log and state back to the file system, while Raft runs.
     #[must_use]
     pub fn defragmenter(&self) -> Option<Defragmenter> {
         self.instance.with(|instance| Defragmenter {
             log: instance.log.clone(),
             state: instance.deferred.clone(),
-            directory: self.databases.directory().to_owned(),
         })
     }
 

@@ -412,12 +412,12 @@ async fn stopped_node() -> Place {
 }
 
 pub(crate) async fn a_damaged_database_is_refused_by_name_and_left_as_it_is() {
-    for file in ["log.db", "state.db"] {
+    for file in ["log.00000001.wal", "state.db"] {
         // First the header is damaged, then everything after the first page.
         for from in [0, 4096] {
             let place = stopped_node().await;
             let path = place.data().join(file);
-            settle(&path);
+            settle(&place.data().join("state.db"));
             let damaged = spoil(&path, from);
             place.refuses(&[file, "damaged", "join"]).await;
             assert_eq!(fs::read(&path).unwrap(), damaged, "it is evidence");

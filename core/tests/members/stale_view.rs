@@ -4,7 +4,11 @@ use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
 
+use quorate::raft::journal::{Journal, Piggyback};
+use quorate::raft::types::log_id;
+use quorate::runtime;
 use quorate::state::State;
+use quorate::storage::data_dir::{Beginning, Directory};
 use quorate::storage::sqlite::{Databases, OpenMode};
 
 use super::world::{World, node};
@@ -33,16 +37,20 @@ fn a_view_from_its_time_as_a_spare_takes_no_log_from_a_node() {
     }
     let databases = Databases::new(&directory, None);
     drop(State::open(&databases, OpenMode::CreateIfMissing).unwrap());
-    let log = rusqlite::Connection::open(directory.join("log.db")).unwrap();
-    let forgotten = log.execute("DELETE FROM fact WHERE name = 'committed'", []);
-    forgotten.unwrap();
-    drop(log);
+    let record = Directory::new(runtime::disk(), directory.clone()).look(Beginning::Existing);
+    let id = record.unwrap().unwrap().identity.node;
+    let opened = Journal::open(runtime::disk(), &databases, OpenMode::MustExist, id);
+    let forgotten = Piggyback {
+        committed: Some(log_id(0, 0)),
+        ..Piggyback::default()
+    };
+    opened.unwrap().0.write(&[], &forgotten).unwrap();
     fs::write(directory.join("members.view"), as_spare).unwrap();
 
     world.start("b", &["start", "--existing"]);
     // A node takes up its role as soon as it runs.
     sleep(Duration::from_secs(1));
-    assert!(directory.join("log.db").exists(), "{}", world.log("b"));
+    assert!(directory.join("log.head").exists(), "{}", world.log("b"));
     world.start("a", &["start", "--existing"]);
     assert_eq!(super::get(&world, "b", "key").as_deref(), Some("value"));
 }

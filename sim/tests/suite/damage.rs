@@ -270,14 +270,14 @@ fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16) -> 
         cluster.advance(Duration::from_millis(1));
         there("identity.json")
     });
-    assert!(joined && !there("log.db"), "{}", cluster.describe());
+    assert!(joined && !there("log.head"), "{}", cluster.describe());
     let image = disk.save();
     cluster
         .finish_changes(Duration::from_secs(60))
         .expect("it has joined");
     let receives = (0..600).any(|_| {
         cluster.advance(Duration::from_millis(20));
-        there("log.db")
+        there("log.head")
     });
     assert!(receives, "{}", cluster.describe());
     image
@@ -352,15 +352,16 @@ fn node_without_its_log_does_not_start<E: Engine>() {
         let _ = cluster.node(robbed).kill();
         let disk = cluster.world().machine(HostId::new(robbed)).disk().clone();
         let files = disk.mount();
-        for file in ["log.db", "log.db-wal"] {
-            files
-                .remove(&Path::new("/data").join(file))
-                .expect("it was there");
-        }
+        let newest = disk
+            .files()
+            .into_iter()
+            .rfind(|file| file.ends_with(".wal"));
+        let newest = newest.expect("a log has a segment");
+        files.remove(Path::new(&newest)).expect("it was there");
         let _ = cluster.node(robbed).start();
         cluster.advance(Duration::from_secs(5));
         let why = refusal(cluster, robbed);
-        assert!(why.contains("log.db"), "{why}");
+        assert!(why.contains(&newest), "{why}");
         write(cluster, leader, "meanwhile");
 
         cluster.replace(robbed);

@@ -33,6 +33,7 @@ mod determinism;
 mod failed_sync;
 mod faults;
 mod intruders;
+mod journal;
 mod leaderless;
 mod leases;
 mod members;

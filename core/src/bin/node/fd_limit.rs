@@ -7,7 +7,7 @@
 use quorate::node::MAX_PEER_CONNECTIONS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors for databases, write-ahead logs, readers and the runtime.
+/// Descriptors for the segments of the log, the database, its readers and the runtime.
 const OWN: u64 = 128;
 
 /// Raises the soft limit to the hard limit. Returns how many of the `asked` client connections fit.

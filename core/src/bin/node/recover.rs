@@ -11,6 +11,7 @@ use quorate::node::recover::{
 };
 use quorate::runtime;
 use quorate::storage::data_dir::Directory;
+use quorate::storage::file_names::LogFile;
 use quorate::storage::staging::before_recovery;
 use std::fs;
 use std::path::Path;
@@ -167,9 +168,9 @@ fn show(survivor: &Survivor, heard: &[Heard], given: &[Other], data_dir: &Path) 
 }
 
 fn last_written(data_dir: &Path) -> Option<Duration> {
-    let written = ["log.db", "log.db-wal"].iter().filter_map(|name| {
-        let metadata = fs::metadata(data_dir.join(name)).ok()?;
-        metadata.modified().ok()
+    let written = fs::read_dir(data_dir).ok()?.flatten().filter_map(|entry| {
+        LogFile::of(entry.file_name().to_str()?)?;
+        entry.metadata().ok()?.modified().ok()
     });
     SystemTime::now().duration_since(written.max()?).ok()
 }

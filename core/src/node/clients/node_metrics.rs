@@ -12,11 +12,11 @@ use crate::node::context::NodeContext;
 use crate::node::members::admission::Admission;
 use crate::node::members::status_board::StatusBoard;
 use crate::proto::admin::AvailabilityCode;
-use crate::raft::journal;
 use crate::raft::proposer::Proposer;
 use crate::raft::types::LogId;
 use crate::runtime;
 use crate::state::{self, Reader, StateError};
+use crate::storage::file_names::LOG_HEAD;
 
 /// Writes the metrics of a node.
 pub(crate) struct NodeMetrics {
@@ -87,11 +87,11 @@ impl NodeMetrics {
         let name = "etcd_disk_wal_fsync_duration_seconds";
         let help = "How long writes to the Raft log took, each with its fsync.";
         page.metric(name, Kind::Histogram, help)
-            .add_histogram(&[], &databases.commit_times(&journal::LAYOUT));
+            .add_histogram(&[], &databases.commit_times(LOG_HEAD));
         let name = "etcd_disk_backend_commit_duration_seconds";
         let help = "How long commits to the state database took.";
         page.metric(name, Kind::Histogram, help)
-            .add_histogram(&[], &databases.commit_times(&state::LAYOUT));
+            .add_histogram(&[], &databases.commit_times(state::LAYOUT.file));
         let name = "quorate_log_bytes";
         let bytes = self.node.replica.upkeep().log_bytes().unwrap_or_default();
         page.gauge(name, "Size of the entries in the Raft log.", bytes);

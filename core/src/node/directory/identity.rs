@@ -27,13 +27,13 @@ use crate::node::NodeError;
 use crate::node::config::NodeConfig;
 use crate::node::discovery::known_members::view_of;
 use crate::proto::store;
-use crate::raft::journal::{self, Journal};
+use crate::raft::journal::Inspection;
 use crate::raft::stores::StartError;
 use crate::runtime;
 use crate::state::{self, FEATURE_LEVEL, Reader, Roster, State};
 use crate::storage::data_dir::{Beginning, Directory, DirectoryError, NodeRecord};
 use crate::storage::file_names::{
-    CA_KEY, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
+    CA_KEY, LOG_HEAD, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, STATE_DATABASE,
 };
 use crate::storage::sqlite::OpenMode;
 use crate::tls::config::Credentials;
@@ -139,7 +139,7 @@ pub(crate) fn find_owner(
 /// other files are lost too.
 fn restore_record(directory: &Directory) -> Result<bool, NodeError> {
     let _lock = directory.enter()?;
-    let holds_log = directory.has(LOG_DATABASE)?;
+    let holds_log = directory.has(LOG_HEAD)?;
     // A node with the signing key was no spare, so its databases are lost.
     let has_lost_data = !holds_log && directory.has(CA_KEY)?;
     if has_lost_data || holds_log != directory.has(STATE_DATABASE)? {
@@ -175,10 +175,8 @@ pub(super) fn identity_of(certified: &PeerIdentity) -> Identity {
 }
 
 fn has_entries(directory: &Directory) -> Result<bool, StartError> {
-    let databases = directory.databases();
-    databases.rewrite_wal(directory.disk(), &journal::LAYOUT)?;
-    let (_journal, contents) = Journal::open(&databases, OpenMode::MustExist)?;
-    Ok(contents.last.is_some())
+    let log = Inspection::of(directory.shared_disk(), directory.path())?;
+    Ok(log.damage.map_or(Ok(log.contents.last.is_some()), Err)?)
 }
 
 /// Reads the cluster's tables from the state; `None` on a spare. After a power loss the state may
@@ -205,8 +203,8 @@ fn read_roster(
     if roster.applied >= known {
         return Ok(Some(roster));
     }
-    match SurvivingLog::examine(directory, &place) {
-        Ok(log) => Ok(Some(log.roster(&place, &mut state, known)?)),
+    match SurvivingLog::examine(directory) {
+        Ok(log) => Ok(Some(log.roster(&mut state, known)?)),
         // Raft reports a log that cannot be read.
         Err(_) => Ok(Some(roster)),
     }

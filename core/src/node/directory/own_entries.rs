@@ -11,6 +11,7 @@ use crate::proto::store::{self, Caller, Command};
 use crate::raft::convert;
 use crate::raft::journal::{Journal, Piggyback, Step};
 use crate::raft::types::{self, Entry, Payload, Vote};
+use crate::runtime;
 use crate::state::{Durability, ROOT, Response, State, command};
 use crate::storage::sqlite::{Databases, OpenMode};
 
@@ -23,7 +24,7 @@ pub(super) fn write_first(databases: &Databases, me: NodeId) -> Result<(), NodeE
             membership: Some(types::membership(vec![[me].into()], BTreeSet::new())),
         },
     };
-    write_log(databases, &[Step::Append(vec![first])])
+    write_log(databases, me, &[Step::Append(vec![first])])
 }
 
 /// Applies `commands` to `state` in a new term, and writes a log that holds only them. The first
@@ -71,10 +72,14 @@ pub(super) fn write(
         Step::Vote(Vote::new_committed(term, me)),
         Step::Append(entries),
     ];
-    write_log(databases, &steps)
+    write_log(databases, me, &steps)
 }
 
-fn write_log(databases: &Databases, steps: &[Step]) -> Result<(), NodeError> {
-    let (mut journal, _) = Journal::open(databases, OpenMode::CreateIfMissing)?;
-    Ok(journal.write(steps, &Piggyback::default())?)
+fn write_log(databases: &Databases, me: NodeId, steps: &[Step]) -> Result<(), NodeError> {
+    let (mut journal, _) =
+        Journal::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
+    journal.write(steps, &Piggyback::default())?;
+    // Damage in the last batch would pass as a torn write, and no peer knows these entries.
+    journal.write(&[], &Piggyback::default())?;
+    Ok(())
 }

@@ -188,8 +188,8 @@ pub struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Examines a stopped node and changes none of its data. Opening its databases may run a
-    /// checkpoint of their write-ahead logs. `name` is the node's, in case that is lost.
+    /// Examines a stopped node and changes none of its data. `name` is the node's, in case that is
+    /// lost.
     ///
     /// # Errors
     /// When the directory is in use, is not that of a node, or holds no complete copy of the data.
@@ -213,10 +213,10 @@ impl StoppedNode {
         let place = directory.databases().accepting_damaged_pages();
         place.rewrite_wal(directory.disk(), &state::LAYOUT)?;
         let mut state = State::open(&place, OpenMode::MustExist)?;
-        let log = SurvivingLog::examine(&directory, &place)?;
-        let extent = log.extent(&place, state.applied().log_id)?;
-        let committed = log.roster(&place, &mut state, log.committed())?;
-        let logged = log.roster(&place, &mut state, LogIndex(u64::MAX))?;
+        let log = SurvivingLog::examine(&directory)?;
+        let extent = log.extent(state.applied().log_id)?;
+        let committed = log.roster(&mut state, log.committed())?;
+        let logged = log.roster(&mut state, LogIndex(u64::MAX))?;
         // A change of members that is not committed may never have happened for the others.
         let mut rosters = [&committed, &logged].into_iter();
         let Some(roster) = rosters.find(|roster| roster.cluster.is_some()).cloned() else {
@@ -402,7 +402,7 @@ impl StoppedNode {
         let place = staged.databases();
         let repaired = self.place.copy_to(&state::LAYOUT, &place)?;
         let mut state = State::open(&place, OpenMode::MustExist)?;
-        self.log.apply_to(&self.place, &mut state)?;
+        self.log.apply_to(&mut state)?;
         let roster = Reader::open(&place)?.roster()?;
         let cluster = roster.cluster.unwrap_or_default();
         let epoch = epoch_after(identity.epoch.0.max(cluster.epoch));

@@ -160,7 +160,10 @@ impl RoleTransition {
         }
         tracing::info!("this node holds data from now on");
         self.remove_remains()?;
-        make_stores(self.replica.databases())?;
+        make_stores(
+            self.replica.databases(),
+            self.replica.peers().identity().node,
+        )?;
         fault_point!("buggify/role.stores-made");
         self.set_databases_are_new(true);
         self.replica.rollback_check().set_elects_from(index);

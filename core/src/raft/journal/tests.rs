@@ -1,13 +1,74 @@
-use super::*;
+//! Tests on a real disk. `sim/tests/suite/journal.rs` has those with a disk that fails.
 
-fn databases(directory: &tempfile::TempDir) -> Databases {
-    Databases::new(directory.path(), None)
+use std::ops::Range;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::format::{Header, encode_batch};
+use super::replay::{Damage, Replay, Replayed};
+use super::*;
+use crate::raft::types::{Payload, log_id, membership};
+use crate::runtime::std_disk::StdDisk;
+use crate::runtime::{Access, File, Open};
+use crate::storage::file_names::LogFile;
+
+const ME: NodeId = NodeId(1);
+
+fn open(directory: &Path, mode: OpenMode) -> Result<(Journal, Contents), DatabaseError> {
+    Journal::open(
+        Arc::new(StdDisk),
+        &Databases::new(directory, None),
+        mode,
+        ME,
+    )
+}
+
+/// A new log of the node 1.
+pub(in crate::raft) fn create(databases: &Databases) -> Journal {
+    let opened = open(databases.directory(), OpenMode::CreateIfMissing);
+    opened.unwrap().0
+}
+
+pub(in crate::raft) fn inspect(directory: &Path) -> Inspection {
+    Inspection::of(Arc::new(StdDisk), directory).unwrap()
+}
+
+/// Flips a bit where a file first has `pattern`. Returns the file and its former content.
+pub(in crate::raft) fn flip(directory: &Path, pattern: &[u8]) -> (Box<dyn File>, Vec<u8>) {
+    let found = files(directory).into_iter().find_map(|(name, bytes)| {
+        let at = bytes
+            .windows(pattern.len())
+            .position(|here| here == pattern)?;
+        Some((name, bytes, at))
+    });
+    let (name, bytes, at) = found.unwrap();
+    let file = StdDisk.open(&directory.join(name), Open::Existing).unwrap();
+    file.write_at(at as u64, &[bytes[at] ^ 1]).unwrap();
+    (file, bytes)
+}
+
+/// Name and content of each file of the log.
+fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
+    let names = StdDisk.list(directory).unwrap().into_iter();
+    let read = |name: String| {
+        let bytes = StdDisk.read(&directory.join(&name)).unwrap().unwrap();
+        (name, bytes)
+    };
+    let names = names.filter(|name| LogFile::of(name).is_some());
+    names.map(read).collect()
+}
+
+fn new_log() -> (tempfile::TempDir, Journal) {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = create(&Databases::new(directory.path(), None));
+    (directory, journal)
 }
 
 fn entry(term: u64, index: u64) -> Entry {
-    let command = Some(Bytes::from(format!("command {index}")));
+    let command = Some(Bytes::from(format!("command {index}.")));
     Entry {
-        log_id: types::log_id(term, index),
+        log_id: log_id(term, index),
         payload: Payload {
             command,
             membership: None,
@@ -19,153 +80,239 @@ fn entries(term: u64, range: Range<u64>) -> Step {
     Step::Append(range.map(|index| entry(term, index)).collect())
 }
 
+fn write(journal: &mut Journal, steps: &[Step]) {
+    journal.write(steps, &Piggyback::default()).unwrap();
+    if let Some(recycling) = journal.recycling() {
+        recycling.run().unwrap();
+    }
+}
+
+const POSITION: PeerPosition = PeerPosition {
+    term: 2,
+    last: (1, 7),
+};
+
+const HEAD: Header = Header {
+    salt: 0x5a17,
+    owner: 9,
+    block: 64,
+    segment: 1,
+    bytes: 64,
+};
+
+/// The expected bytes were computed from the description in `format.rs`, by another program.
 #[test]
-fn opening_finds_everything_that_was_written() {
-    let directory = tempfile::tempdir().unwrap();
-    let (mut journal, contents) =
-        Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
-    assert_eq!((contents.vote, contents.last), (None, None));
-    let position = PeerPosition {
-        term: 2,
-        last: (1, 7),
+fn format_has_golden_bytes() {
+    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
+    let mut configuration = entry(2, 5);
+    configuration.payload = Payload {
+        command: None,
+        membership: Some(membership(vec![[NodeId(3)].into()], [].into())),
     };
+    let records = [
+        Record::Begin(1..4),
+        Record::Entry(entry(2, 4)),
+        Record::Entry(configuration),
+        Record::Vote(Vote::new_committed(2, NodeId(3))),
+        Record::TruncateFrom(5),
+        Record::PurgeTo(log_id(1, 3)),
+        Record::Committed(log_id(2, 4)),
+        Record::Peer(NodeId(3), POSITION),
+    ];
+    let (at, synced) = (HEAD.first_batch(2), HEAD.first_batch(1).plus(128));
+    let (batch, extents) = encode_batch(&HEAD, at, synced, &records);
+    let golden: Vec<&str> = include_str!("golden.txt").lines().collect();
+    assert_eq!(hex(&HEAD.encode()), golden[0]);
+    assert_eq!(hex(&batch), golden[1..].concat());
+    assert_eq!(Header::decode(&HEAD.encode()), Some(HEAD));
+    let batch = Bytes::from(batch);
+    let opening = format::Opening::decode(&HEAD, at, &batch).unwrap();
+    let expected = records.into_iter().zip(extents).collect();
+    assert_eq!(opening.records(&HEAD, at, &batch), Some(expected));
+    assert_eq!(opening.synced, synced);
+}
+
+/// Appends a batch with the entries `range` of `term` to the image of segment 1.
+fn with_batch(mut file: Vec<u8>, term: u64, range: Range<u64>) -> Vec<u8> {
+    let is_first = file.is_empty();
+    if is_first {
+        file = HEAD.encode();
+        file.resize(64, 0);
+    }
+    let at = HEAD.first_batch(1).plus(file.len() - 64);
+    let synced = if is_first { Position::default() } else { at };
+    let records = records(&[entries(term, range)], &Piggyback::default());
+    file.extend(encode_batch(&HEAD, at, synced, &records).0);
+    file
+}
+
+fn replay(file: &[u8]) -> (Option<LogId>, Option<Damage>) {
+    let mut replay = Replay::new(HEAD);
+    replay.segment(1, &Bytes::copy_from_slice(file));
+    let Replayed { index, damage, .. } = replay.finish();
+    (index.contents(0).last, damage)
+}
+
+#[test]
+fn any_flipped_bit_is_damage_or_drops_the_last_batch_or_is_in_padding() {
+    let two = with_batch(with_batch(Vec::new(), 1, 0..2), 1, 2..4);
+    let file = with_batch(two.clone(), 1, 4..6);
+    // Each batch has 127 bytes and 1 of padding, and the header has 52 and 12.
+    let is_padding = |at: usize| (52..64).contains(&at) || at >= 64 && (at - 64) % 128 == 127;
+    assert_eq!(file.len(), 64 + 3 * 128);
+    for (at, bit) in (0..file.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let mut rotten = file.clone();
+        rotten[at] ^= 1 << bit;
+        match replay(&rotten) {
+            found if is_padding(at) => assert_eq!(found, (Some(log_id(1, 5)), None), "{at}"),
+            found if at >= two.len() => assert_eq!(found, (Some(log_id(1, 3)), None), "{at}"),
+            (_, damage) => assert!(matches!(damage, Some(Damage::Segment(1, _))), "{at}"),
+        }
+    }
+}
+
+#[test]
+fn two_torn_batches_never_add_up_to_a_third() {
+    let before = with_batch(Vec::new(), 1, 0..2);
+    let [old, new] = [1, 2].map(|term| with_batch(before.clone(), term, 2..6));
+    for at in before.len()..=new.len() {
+        let mixed = [&new[..at], &old[at..]].concat();
+        let last = match &mixed {
+            mixed if *mixed == old => log_id(1, 5),
+            mixed if *mixed == new => log_id(2, 5),
+            _ => log_id(1, 1),
+        };
+        assert_eq!(replay(&mixed), (Some(last), None), "{at}");
+    }
+}
+
+#[test]
+fn opening_finds_everything_that_was_written_also_after_its_segment_is_recycled() {
+    let (directory, mut journal) = new_log();
     let piggyback = Piggyback {
-        committed: Some(types::log_id(1, 5)),
-        peer_positions: vec![(NodeId(u64::MAX), position)],
+        committed: Some(log_id(1, 5)),
+        peer_positions: vec![(NodeId(u64::MAX), POSITION)],
     };
     let vote = Vote::new_committed(2, NodeId(1));
-    journal
-        .write(
-            &[entries(1, 1..9), Step::Vote(vote), Step::TruncateFrom(8)],
-            &piggyback,
-        )
-        .unwrap();
-    journal
-        .write(&[Step::PurgeTo(types::log_id(1, 3))], &Piggyback::default())
-        .unwrap();
+    let steps = [entries(1, 1..9), Step::Vote(vote), Step::TruncateFrom(8)];
+    journal.write(&steps, &piggyback).unwrap();
+    let mut most_files = 0;
+    for index in 8..390 {
+        let purge = Step::PurgeTo(log_id(1, index - 4));
+        write(&mut journal, &[entries(1, index..index + 1), purge]);
+        most_files = most_files.max(StdDisk.list(directory.path()).unwrap().len() - 1);
+    }
+    assert!(journal.end.segment > 5);
+    assert_eq!(most_files, 2, "two files take turns");
+    let names = || StdDisk.list(directory.path()).unwrap().concat();
+    assert!(names().contains("spare"), "{}", names());
+    write(&mut journal, &[Step::GiveBack]);
+    assert!(!names().contains("spare"), "{}", names());
     drop(journal);
-    let (_journal, contents) = Journal::open(&databases(&directory), OpenMode::MustExist).unwrap();
+    let (journal, contents) = open(directory.path(), OpenMode::MustExist).unwrap();
     assert_eq!(contents.vote, Some(vote));
-    assert_eq!(contents.last, Some(types::log_id(1, 7)));
-    assert_eq!(contents.purged, Some(types::log_id(1, 3)));
-    assert_eq!(contents.committed, Some(types::log_id(1, 5)));
-    assert_eq!(contents.peer_positions, [(NodeId(u64::MAX), position)]);
-    let reader = JournalReader::open(&databases(&directory)).unwrap();
-    assert_eq!(
-        reader.read(0..100, usize::MAX).unwrap(),
-        (4..8).map(|i| entry(1, i)).collect::<Vec<_>>()
-    );
+    assert_eq!(contents.last, Some(log_id(1, 389)));
+    assert_eq!(contents.purged, Some(log_id(1, 385)));
+    assert_eq!(contents.committed, Some(log_id(1, 5)));
+    assert_eq!(contents.peer_positions, [(NodeId(u64::MAX), POSITION)]);
+    let expected: Vec<_> = (386..390).map(|index| entry(1, index)).collect();
+    let read = journal.reader().read(0..1000, usize::MAX);
+    assert_eq!(read.unwrap(), expected);
 }
 
 #[test]
 fn committed_is_never_beyond_the_log() {
-    let directory = tempfile::tempdir().unwrap();
-    let (mut journal, _) =
-        Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
+    let (directory, mut journal) = new_log();
     let piggyback = Piggyback {
-        committed: Some(types::log_id(1, 9)),
+        committed: Some(log_id(1, 9)),
         peer_positions: vec![],
     };
     journal.write(&[entries(1, 1..4)], &piggyback).unwrap();
-    drop(journal);
-    let (_, contents) = Journal::open(&databases(&directory), OpenMode::MustExist).unwrap();
-    assert_eq!(contents.committed, Some(types::log_id(1, 3)));
+    let committed = inspect(directory.path()).contents.committed;
+    assert_eq!(committed, Some(log_id(1, 3)));
 }
 
 #[test]
-fn a_flipped_bit_and_a_hole_are_errors() {
-    let directory = tempfile::tempdir().unwrap();
-    let (mut journal, _) =
-        Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
-    journal
-        .write(&[entries(1, 1..5)], &Piggyback::default())
-        .unwrap();
-    let reader = JournalReader::open(&databases(&directory)).unwrap();
-    journal
-        .connection
-        .execute(
-            "UPDATE entry SET command = CAST('commanD 2' AS BLOB) WHERE idx = 2",
-            [],
-        )
-        .unwrap();
-    let error = reader.read(1..5, usize::MAX).unwrap_err().to_string();
+fn a_flipped_bit_is_an_error_and_the_entries_around_it_can_be_salvaged() {
+    let (directory, mut journal) = new_log();
+    for index in 1..5 {
+        write(&mut journal, &[entries(1, index..index + 1)]);
+    }
+    flip(directory.path(), b"command 2.");
+    let error = journal.reader().read(1..5, usize::MAX).unwrap_err();
+    let error = error.to_string();
     assert!(error.contains("entry 2 fails its checksum"), "{error}");
-    journal
-        .connection
-        .execute("DELETE FROM entry WHERE idx = 2", [])
-        .unwrap();
-    let error = reader.read(1..5, usize::MAX).unwrap_err().to_string();
-    assert!(error.contains("entry 3 follows 1"), "{error}");
+    let Inspection { parts, damage, .. } = inspect(directory.path());
+    assert!(matches!(damage, Some(DatabaseError::Corrupt { .. })));
+    let read = |part: &JournalReader| part.read(0..9, usize::MAX).unwrap();
+    let parts: Vec<_> = parts.iter().map(read).collect();
+    assert_eq!(parts, [vec![entry(1, 1)], vec![entry(1, 3), entry(1, 4)]]);
 }
 
 #[test]
-fn an_index_is_never_written_over() {
-    let directory = tempfile::tempdir().unwrap();
-    let (mut journal, _) =
-        Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
-    journal
-        .write(&[entries(1, 1..3)], &Piggyback::default())
-        .unwrap();
-    assert!(
-        journal
-            .write(&[entries(2, 2..3)], &Piggyback::default())
-            .is_err()
-    );
-    drop(journal);
-    let (mut journal, _) = Journal::open(&databases(&directory), OpenMode::MustExist).unwrap();
-    journal
-        .write(
-            &[Step::TruncateFrom(2), entries(2, 2..3)],
-            &Piggyback::default(),
-        )
-        .unwrap();
+fn an_index_is_never_written_over_or_skipped() {
+    for index in [2, 4] {
+        let (directory, mut journal) = new_log();
+        write(&mut journal, &[entries(1, 1..3)]);
+        let refused = journal.write(&[entries(2, index..5)], &Piggyback::default());
+        assert!(refused.is_err());
+        let (mut journal, _) = open(directory.path(), OpenMode::MustExist).unwrap();
+        write(&mut journal, &[Step::TruncateFrom(2), entries(2, 2..3)]);
+    }
 }
 
 #[test]
 fn a_read_is_bounded_and_yields_at_least_one() {
-    let directory = tempfile::tempdir().unwrap();
-    let (mut journal, _) =
-        Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
-    journal
-        .write(&[entries(1, 1..9)], &Piggyback::default())
-        .unwrap();
-    let reader = JournalReader::open(&databases(&directory)).unwrap();
-    assert_eq!(reader.read(1..9, 1).unwrap().len(), 1);
-    assert_eq!(reader.read(1..9, 200).unwrap().len(), 3);
+    let (_directory, mut journal) = new_log();
+    write(&mut journal, &[entries(1, 1..9)]);
+    assert_eq!(journal.reader().read(1..9, 1).unwrap().len(), 1);
+    assert_eq!(journal.reader().read(1..9, 120).unwrap().len(), 3);
 }
 
-/// SQLite itself notices none of these corruptions.
 #[test]
-fn opening_finds_a_rotten_vote_position_or_last_entry() {
-    let rots = [
-        "UPDATE fact SET value = x'0803' WHERE name = 'vote'",
-        "UPDATE fact SET value = x'0807' WHERE name = 'committed'",
-        "UPDATE mark SET last_index = 8",
-        "UPDATE entry SET term = 3 WHERE idx = 2",
-        "UPDATE entry SET idx = 1026 WHERE idx = 2",
-    ];
-    for rot in rots {
-        let directory = tempfile::tempdir().unwrap();
-        let (mut journal, _) =
-            Journal::open(&databases(&directory), OpenMode::CreateIfMissing).unwrap();
-        let position = PeerPosition {
-            term: 2,
-            last: (1, 7),
-        };
-        let piggyback = Piggyback {
-            committed: Some(types::log_id(1, 1)),
-            peer_positions: vec![(NodeId(9), position)],
-        };
-        let vote = Step::Vote(Vote::new(2, NodeId(1)));
-        journal
-            .write(&[entries(1, 0..3), vote], &piggyback)
-            .unwrap();
-        assert_eq!(journal.connection.execute(rot, []).unwrap(), 1, "{rot}");
-        drop(journal);
-        let opened = Journal::open(&databases(&directory), OpenMode::MustExist).map(|_| ());
-        assert!(
-            matches!(opened, Err(DatabaseError::Corrupt { .. })),
-            "{rot}"
-        );
+fn a_log_has_one_writer_and_one_owner() {
+    let directory = tempfile::tempdir().unwrap();
+    let databases = Databases::new(directory.path(), None);
+    let open = |mode, node| Journal::open(Arc::new(StdDisk), &databases, mode, node);
+    let refusal = |node| open(OpenMode::MustExist, node).err().unwrap().to_string();
+    assert!(refusal(ME).contains("log.head: there is no such file"));
+    let first = open(OpenMode::CreateIfMissing, ME).unwrap();
+    assert!(refusal(ME).contains("still open"));
+    drop(first);
+    assert!(refusal(NodeId(2)).contains("this is the log of node"));
+}
+
+#[test]
+fn any_file_that_is_missing_cut_swapped_or_noise_is_refused_by_name_and_left_as_it_is() {
+    let [(ours, our_files), (_theirs, their_files)] = [(); 2].map(|()| {
+        let (directory, mut journal) = new_log();
+        for index in 0..100 {
+            write(&mut journal, &[entries(1, index..index + 1)]);
+        }
+        let files = files(directory.path());
+        (directory, files)
+    });
+    assert_eq!(our_files.len(), 4, "three segments and the head");
+    for ((name, intact), (_, foreign)) in our_files.iter().zip(their_files) {
+        let path = ours.path().join(name);
+        let noise = (0..intact.len()).map(|at| (at * at % 251) as u8).collect();
+        let cut = intact[..intact.len() - 1].to_vec();
+        // A foreign head makes every segment look foreign, and the message names the first.
+        let foreign = (name != LOG_HEAD).then_some(Some(foreign));
+        let damages = [None, Some(Vec::new()), Some(cut), Some(noise)];
+        for damaged in damages.into_iter().chain(foreign) {
+            match &damaged {
+                Some(bytes) => StdDisk.write(&path, bytes, Access::Private).unwrap(),
+                None => StdDisk.remove(&path).unwrap(),
+            }
+            let before = files(ours.path());
+            let refused = open(ours.path(), OpenMode::MustExist).err().unwrap();
+            let refused = refused.to_string();
+            assert!(refused.contains(&format!("{name}: ")), "{name}: {refused}");
+            assert!(refused.contains("join anew"), "{refused}");
+            assert!(files(ours.path()) == before, "{name} is evidence");
+        }
+        StdDisk.write(&path, intact, Access::Private).unwrap();
+        open(ours.path(), OpenMode::MustExist).unwrap();
     }
 }

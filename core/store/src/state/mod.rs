@@ -347,7 +347,7 @@ impl State {
     /// How long commits of this state take. The caller of [`State::commit_held`] notes it.
     #[must_use]
     pub fn commit_times(&self) -> Arc<Histogram> {
-        self.databases.commit_times(&LAYOUT)
+        self.databases.commit_times(LAYOUT.file)
     }
 
     /// Makes views of the state at one entry, for sending it and for digests.

@@ -27,9 +27,6 @@ pub const LAYOUT: Layout = Layout {
     cache_kib: 8192,
     statements: 64,
     wal_bytes: 16 << 20,
-    synced: false,
-    // Measured: 1 % more bytes in the write-ahead log with batches, 4 % with single small puts.
-    shrinks_in_steps: true,
     page_checksums: true,
 };
 

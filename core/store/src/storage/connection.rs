@@ -96,31 +96,19 @@ impl DatabaseConnection {
     /// # Errors
     /// When an earlier error forbids writes.
     pub fn check_writable(&self) -> Result<(), DatabaseError> {
-        let uses = self.registration.databases.uses();
-        match uses
-            .get(self.registration.file)
-            .and_then(|used| used.ended.as_ref())
-        {
-            None => Ok(()),
-            Some(detail) => Err(DatabaseError::Ended {
-                file: self.registration.databases.path(self.registration.file),
-                detail: detail.clone(),
-            }),
-        }
+        self.registration.check_writable()
     }
 
     /// Forbids all connections to write, until the database is closed everywhere and
     /// [`Databases::rewrite_wal`] has run.
     pub fn forbid_writes(&self, error: &impl ToString) {
-        let mut uses = self.registration.databases.uses();
-        let used = uses.entry(self.registration.file).or_default();
-        used.ended.get_or_insert_with(|| error.to_string());
+        self.registration.forbid_writes(error);
     }
 }
 
-/// Counts a connection as open while it exists.
+/// Counts a user of a file while it exists: a connection, or the writer of the Raft log.
 #[derive(Debug)]
-pub(super) struct Registration {
+pub struct Registration {
     databases: Databases,
     file: &'static str,
     /// Usual length of the write-ahead log.
@@ -135,6 +123,47 @@ impl Registration {
             file: layout.file,
             wal_pages: layout.wal_bytes / layout.page_bytes,
         }
+    }
+
+    /// Registers the only user of `file`, and lifts the ban on writes after an earlier error.
+    ///
+    /// # Errors
+    /// When an earlier user still exists.
+    pub fn exclusive(databases: &Databases, file: &'static str) -> Result<Self, DatabaseError> {
+        let mut uses = databases.uses();
+        let used = uses.entry(file).or_default();
+        if used.open > 0 {
+            let (file, open) = (databases.path(file), used.open);
+            return Err(DatabaseError::InUse { file, open });
+        }
+        (used.open, used.ended) = (1, None);
+        Ok(Self {
+            databases: databases.clone(),
+            file,
+            wal_pages: 0,
+        })
+    }
+
+    /// Checks that the file may still be written.
+    ///
+    /// # Errors
+    /// When an earlier error forbids writes.
+    pub fn check_writable(&self) -> Result<(), DatabaseError> {
+        let uses = self.databases.uses();
+        match uses.get(self.file).and_then(|used| used.ended.as_ref()) {
+            None => Ok(()),
+            Some(detail) => Err(DatabaseError::Ended {
+                file: self.databases.path(self.file),
+                detail: detail.clone(),
+            }),
+        }
+    }
+
+    /// Forbids all users of the file to write.
+    pub fn forbid_writes(&self, error: &impl ToString) {
+        let mut uses = self.databases.uses();
+        let used = uses.entry(self.file).or_default();
+        used.ended.get_or_insert_with(|| error.to_string());
     }
 
     /// Logs a warning when the write-ahead log is far too long.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 pub use super::directory_error::DirectoryError;
 use super::file_names::{
-    CA_KEY, DATABASES, IDENTITY, LEFT_PREFIX, LOCK, LOG_DATABASE, MEMBER_VIEW, NODE_CERTIFICATE,
-    NODE_KEY, PROBE, RESERVE, STAGING, STATE_DATABASE, is_ours,
+    CA_KEY, IDENTITY, LEFT_PREFIX, LOCK, LOG_HEAD, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, PROBE,
+    RESERVE, STAGING, STATE_DATABASE, is_ours, is_store,
 };
 pub use super::node_record::NodeRecord;
 use super::node_record::RecordError;
@@ -206,10 +206,10 @@ impl Directory {
             }
             Err(RecordError::Damaged(detail)) => return Err(self.damaged_identity(detail)?),
         };
-        if record.holds_log && !self.has(LOG_DATABASE)? {
+        if record.holds_log && !self.has(LOG_HEAD)? {
             return Err(DirectoryError::LogMissing {
                 directory: self.shown(),
-                file: LOG_DATABASE,
+                file: LOG_HEAD,
             });
         }
         Ok(record)
@@ -226,7 +226,7 @@ impl Directory {
         let has = |files: &[&str]| names.iter().any(|name| files.contains(&name.as_str()));
         let mut others = names.iter().filter(|name| !name.starts_with(STAGING));
         let unfinished = Origin::among(&names).next();
-        Ok(if has(&DATABASES) {
+        Ok(if names.iter().any(|name| is_store(name)) {
             DirectoryError::IdentityLost {
                 directory,
                 detail: "is missing".to_owned(),
@@ -243,7 +243,7 @@ impl Directory {
     }
 
     fn damaged_identity(&self, detail: String) -> Result<DirectoryError, DirectoryError> {
-        Ok(if self.has(LOG_DATABASE)? || self.has(STATE_DATABASE)? {
+        Ok(if self.has_stores()? {
             DirectoryError::IdentityLost {
                 directory: self.shown(),
                 detail: format!("is damaged ({detail})"),
@@ -365,7 +365,7 @@ impl Directory {
         written.map_err(|error| self.io(error))
     }
 
-    /// Whether any file of the databases is here.
+    /// Whether any file of the log or the state is here.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -373,14 +373,14 @@ impl Directory {
         Ok(!self.stores()?.is_empty())
     }
 
-    /// The names of the databases' files.
+    /// The names of the files of log and state.
     fn stores(&self) -> Result<Vec<String>, DirectoryError> {
         let mut files = self.list()?;
-        files.retain(|name| DATABASES.iter().any(|store| name.starts_with(store)));
+        files.retain(|name| is_store(name));
         Ok(files)
     }
 
-    /// Removes the databases of a node that has become a spare, or the remains of an earlier
+    /// Removes log and state of a node that has become a spare, or the remains of an earlier
     /// removal.
     ///
     /// # Errors

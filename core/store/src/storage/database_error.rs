@@ -1,4 +1,4 @@
-//! Errors of a database, sorted by what the caller does about them.
+//! Errors of the state's database and the log's files, sorted by what the caller does about them.
 
 use rusqlite::{ErrorCode, ffi};
 
@@ -14,7 +14,7 @@ const WITHOUT_CLUSTER: &str = "If not, keep the directory and run `quorate recov
 pub enum DatabaseError {
     /// The file is not there.
     #[error(
-        "{file}: there is no such database. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew. {WITHOUT_CLUSTER}"
+        "{file}: there is no such file. Is the volume mounted? Put the file back if it still exists. If the cluster works without this node, remove the node from it, move its directory aside and join anew. {WITHOUT_CLUSTER}"
     )]
     Missing {
         /// The database.
@@ -44,12 +44,12 @@ pub enum DatabaseError {
     },
     /// The content cannot be trusted.
     #[error(
-        "{file}: the database is damaged ({detail}). Nothing was changed. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If this is the only copy, run `quorate recover` here, and restore a backup only if that fails"
+        "{file}: the file is damaged ({detail}). Nothing was changed. If the cluster works without this node, remove the node from it, move its directory aside and join anew. If this is the only copy, run `quorate recover` here, and restore a backup only if that fails"
     )]
     Corrupt {
         /// The database.
         file: String,
-        /// The damage that SQLite found.
+        /// The damage.
         detail: String,
     },
     /// The file system does not support a write-ahead log.
@@ -84,7 +84,7 @@ pub enum DatabaseError {
         /// Number of open connections.
         open: usize,
     },
-    /// The write-ahead log cannot be rewritten.
+    /// A file cannot be read or written.
     #[error("{file}: {source}")]
     Io {
         /// The file.

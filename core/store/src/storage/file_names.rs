@@ -19,8 +19,8 @@ pub const CA_CERTIFICATE: &str = "ca.crt";
 pub const MEMBER_VIEW: &str = "members.view";
 /// A join that has begun and not ended. It holds the seed of the node's key.
 pub const JOIN_ATTEMPT: &str = "join-attempt.json";
-/// The database of the Raft log.
-pub const LOG_DATABASE: &str = "log.db";
+/// Names the newest segment of the Raft log. It is written last when a log is created.
+pub const LOG_HEAD: &str = "log.head";
 /// The database of the applied state.
 pub const STATE_DATABASE: &str = "state.db";
 /// Locked by the process that uses the directory.
@@ -38,14 +38,48 @@ pub const ADMIN: &str = "admin";
 /// Prefix of the files that a node keeps after it has left its cluster.
 pub const LEFT_PREFIX: &str = "left.";
 
-/// All databases. SQLite creates files beside them, whose names begin with these.
-pub const DATABASES: [&str; 2] = [LOG_DATABASE, STATE_DATABASE];
+/// A file of the Raft log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogFile {
+    /// [`LOG_HEAD`].
+    Head,
+    /// The segment of this number, counted from 1.
+    Segment(u64),
+    /// A file that waits to become a segment. The log does not need it.
+    Spare(u64),
+}
+
+impl LogFile {
+    /// The name of the file.
+    #[must_use]
+    pub fn name(self) -> String {
+        match self {
+            Self::Head => LOG_HEAD.to_owned(),
+            Self::Segment(number) => format!("log.{number:08}.wal"),
+            Self::Spare(number) => format!("log.{number:08}.spare"),
+        }
+    }
+
+    /// The file of this name; none if the log has no such file.
+    #[must_use]
+    pub fn of(name: &str) -> Option<Self> {
+        let number = name.split('.').nth(1)?.parse().unwrap_or(1_u64).max(1);
+        let files = [Self::Head, Self::Segment(number), Self::Spare(number)];
+        files.into_iter().find(|file| file.name() == name)
+    }
+}
+
+/// Whether a file of this name belongs to the log or the state. Prefixes count, as in [`is_ours`].
+#[must_use]
+pub fn is_store(name: &str) -> bool {
+    name.starts_with(STATE_DATABASE) || name.starts_with(LOG_HEAD) || LogFile::of(name).is_some()
+}
 
 /// Whether a node creates files of this name. Prefixes count, because SQLite and atomic
 /// replacement create files beside the named ones.
 #[must_use]
 pub fn is_ours(name: &str) -> bool {
-    const OURS: [&str; 17] = [
+    const OURS: [&str; 15] = [
         IDENTITY,
         NODE_KEY,
         NODE_CERTIFICATE,
@@ -54,8 +88,6 @@ pub fn is_ours(name: &str) -> bool {
         CA_CERTIFICATE,
         MEMBER_VIEW,
         JOIN_ATTEMPT,
-        LOG_DATABASE,
-        STATE_DATABASE,
         LOCK,
         RESERVE,
         PROBE,
@@ -64,5 +96,5 @@ pub fn is_ours(name: &str) -> bool {
         ADMIN,
         LEFT_PREFIX,
     ];
-    OURS.iter().any(|ours| name.starts_with(ours))
+    is_store(name) || OURS.iter().any(|ours| name.starts_with(ours))
 }

@@ -1,14 +1,9 @@
 //! Free pages of a database, and how they go back to the file system.
 //!
 //! SQLite keeps the pages of deleted rows for later rows, so a database file never shrinks by
-//! itself. It is made to shrink in one of two ways:
-//!
-//! * **In steps** ([`give_back`]), if the database was created with `auto_vacuum = INCREMENTAL`
-//!   ([`Layout::shrinks_in_steps`](super::sqlite::Layout::shrinks_in_steps)). A step moves
-//!   [`STEP_PAGES`] pages from the end of the file into free pages. It needs a few MiB of disk,
-//!   whatever the size of the database.
-//! * **At once** ([`rewrite`]), for a small database. `VACUUM` writes the whole content anew, which
-//!   needs memory and disk space for it.
+//! itself. It is created with `auto_vacuum = INCREMENTAL`, and shrinks in steps ([`give_back`]). A
+//! step moves [`STEP_PAGES`] pages from the end of the file into free pages. It needs a few MiB of
+//! disk, whatever the size of the database.
 //!
 //! The space is back when a checkpoint has cut the file, so each call ends with one.
 
@@ -19,12 +14,8 @@ use super::database_error::DatabaseError;
 
 /// Pages that one step moves.
 const STEP_PAGES: u32 = 1024;
-/// A file with fewer free bytes is not rewritten.
-const WORTHWHILE_BYTES: u64 = 1 << 20;
 /// Disk space that a copy needs besides that for the content.
 const MARGIN_BYTES: u64 = 4 << 20;
-/// A file is rewritten only if at least one page in this many is free.
-const WORTHWHILE_PART: u64 = 8;
 
 /// Whether [`give_back`] has more to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +43,6 @@ impl Pages {
         })
     }
 
-    fn free_bytes(self) -> u64 {
-        self.free * self.bytes_each
-    }
-
     /// Disk space that a second copy of the content needs.
     pub(super) fn bytes_to_copy(self) -> u64 {
         self.all.saturating_sub(self.free) * self.bytes_each + MARGIN_BYTES
@@ -71,39 +58,18 @@ pub fn bytes_in_use(connection: &Connection) -> rusqlite::Result<u64> {
     Ok(pages.all.saturating_sub(pages.free) * pages.bytes_each)
 }
 
-/// Gives some free pages of a database that shrinks in steps back to the file system.
+/// Gives some free pages of a database back to the file system.
 ///
 /// # Errors
 /// When SQLite cannot write. Nothing is lost then, but unless the disk was merely full, the
 /// database may not be written any more.
 pub fn give_back(connection: &DatabaseConnection) -> Result<Shrink, DatabaseError> {
-    shrink(connection, |pages| pages.free > 0, move_pages)
-}
-
-/// Writes a database anew without its free pages, if that takes at most `room` bytes of disk.
-///
-/// # Errors
-/// Those of [`give_back`].
-pub fn rewrite(connection: &DatabaseConnection, room: u64) -> Result<Shrink, DatabaseError> {
-    let pays = |pages: Pages| {
-        pages.free_bytes() >= WORTHWHILE_BYTES
-            && pages.free >= pages.all / WORTHWHILE_PART
-            && pages.bytes_to_copy() <= room
-    };
-    shrink(connection, pays, vacuum)
-}
-
-fn shrink(
-    connection: &DatabaseConnection,
-    pays: impl FnOnce(Pages) -> bool,
-    step: fn(&Connection) -> rusqlite::Result<()>,
-) -> Result<Shrink, DatabaseError> {
     connection.check_writable()?;
     let shrunk = Pages::read(connection).and_then(|pages| {
-        if !pays(pages) {
+        if pages.free == 0 {
             return Ok(Shrink::Done);
         }
-        step(connection)?;
+        move_pages(connection)?;
         // With a reader in the way this cuts nothing, and the next checkpoint does.
         connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(Shrink::More))
     });
@@ -123,13 +89,6 @@ fn move_pages(connection: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-fn vacuum(connection: &Connection) -> rusqlite::Result<()> {
-    connection.pragma_update(None, "temp_store", "MEMORY")?;
-    let written = connection.execute_batch("VACUUM");
-    connection.pragma_update(None, "temp_store", "DEFAULT")?;
-    written
-}
-
 fn number(connection: &Connection, pragma: &str) -> rusqlite::Result<u64> {
     connection.pragma_query_value(None, pragma, |row| row.get(0))
 }
@@ -147,14 +106,7 @@ mod tests {
         cache_kib: 1024,
         statements: 8,
         wal_bytes: 1 << 20,
-        synced: false,
-        shrinks_in_steps: true,
         page_checksums: true,
-    };
-    const AT_ONCE: Layout = Layout {
-        shrinks_in_steps: false,
-        page_checksums: false,
-        ..STEPS
     };
     const ROWS: i64 = 20;
 
@@ -207,7 +159,7 @@ mod tests {
     #[test]
     fn free_pages_take_new_rows_without_growth() {
         let directory = tempfile::tempdir().unwrap();
-        let connection = open(&directory, &AT_ONCE);
+        let connection = open(&directory, &STEPS);
         fill_and_delete(&connection);
         // SQLite answers "disk full" beyond this, as on a disk without room.
         let pages = Pages::read(&connection).unwrap().all;
@@ -216,18 +168,5 @@ mod tests {
         let insert = "INSERT INTO thing (value) VALUES (randomblob(2 << 20))";
         while connection.execute(insert, []).is_ok() {}
         assert_eq!(rows(&connection), ROWS);
-    }
-
-    #[test]
-    fn file_is_rewritten_only_when_there_is_room() {
-        let directory = tempfile::tempdir().unwrap();
-        let connection = open(&directory, &AT_ONCE);
-        fill_and_delete(&connection);
-        assert_eq!(rewrite(&connection, 5 << 20).unwrap(), Shrink::Done);
-        assert!(file_mib(&directory) >= 40, "nothing was done");
-        assert_eq!(rewrite(&connection, 7 << 20).unwrap(), Shrink::More);
-        assert!(file_mib(&directory) <= 3);
-        assert_eq!(rows(&connection), 1);
-        assert_eq!(rewrite(&connection, 7 << 20).unwrap(), Shrink::Done);
     }
 }

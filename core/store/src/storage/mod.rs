@@ -8,7 +8,6 @@
 //! | `free_pages.rs` | gives free pages of a database back to the file system |
 //! | `page_checksums.rs` | a checksum at the end of each page |
 //! | `vfs.rs` | the functions that SQLite calls to read and write such pages |
-//! | `wal_scan.rs` | looks for a hole in a write-ahead log after a power failure |
 //! | `database_error.rs` | errors of a database |
 //! | `file_names.rs` | the name of every file in the data directory |
 //! | `data_dir.rs` | the data directory: who owns it, and whether a node may start on it |
@@ -28,12 +27,13 @@
 //! | file | vouches for |
 //! |---|---|
 //! | `identity.json`, if it names a node | everything else: other directories belong to no node |
-//! | `identity.json`, `holds_log` | `log.db` and `state.db` |
+//! | `identity.json`, `holds_log` | `log.head` and `state.db` |
+//! | `log.head` | the segments of the log |
 //! | `members.view` | `node.key` and `node.crt` |
 //!
 //! * **First start, restore, join and recovery** build their files in a subdirectory, and commit
 //!   them with `identity.json` ([`staging`]).
-//! * **A spare becomes a standby:** the databases are created, then `holds_log` is set. A voter or
+//! * **A spare becomes a standby:** log and state are created, then `holds_log` is set. A voter or
 //!   standby that becomes a spare clears `holds_log` and then deletes them. A log that is missing
 //!   although `holds_log` is set was therefore lost by accident, and the node does not start.
 //! * **Leaving the cluster:** `identity.json` is renamed to `left.identity.json`, the state is
@@ -52,8 +52,7 @@ mod page_checksums;
 pub mod sqlite;
 pub mod staging;
 mod vfs;
-mod wal_scan;
 
-/// The format of a data directory: its layout, `identity.json` and both databases. A file with
+/// The format of a data directory: its layout, `identity.json`, the log and the state. A file with
 /// another format number is refused.
 const FORMAT: i32 = 1;

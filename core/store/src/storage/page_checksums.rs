@@ -134,8 +134,6 @@ mod tests {
         cache_kib: 64,
         statements: 8,
         wal_bytes: 1 << 20,
-        synced: false,
-        shrinks_in_steps: true,
         page_checksums: true,
     };
     const UNCHECKED: Layout = Layout {

@@ -1,4 +1,4 @@
-//! How every SQLite database of a node is opened: the Raft log and the state.
+//! How a SQLite database of a node is opened.
 //!
 //! The settings are the same for all databases:
 //!
@@ -50,13 +50,12 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use super::FORMAT;
 pub use super::checkpoint::{Checkpoint, Checkpointer};
-pub use super::connection::{DatabaseConnection, quick_check, set_synchronous};
-use super::connection::{FileUse, Registration};
+use super::connection::FileUse;
+pub use super::connection::{DatabaseConnection, Registration, quick_check, set_synchronous};
 pub use super::database_error::DatabaseError;
 use super::free_pages::Pages;
 use super::page_checksums::{DamagedPages, PageChecksums};
 use super::vfs::{ChecksumVfs, reserve_checksums};
-use super::wal_scan::hole;
 use crate::metrics::{DISK_SECONDS, Histogram};
 use crate::runtime::Disk;
 
@@ -89,12 +88,6 @@ pub struct Layout {
     pub statements: usize,
     /// The file of the write-ahead log is cut to this size when the log starts over.
     pub wal_bytes: u32,
-    /// Whether every commit is synced before the next begins. A hole in the write-ahead log is then
-    /// reported as damage, and the log starts over whenever the database is opened.
-    pub synced: bool,
-    /// Whether the file can give free pages back in small steps. Each commit that takes a new page
-    /// then writes one page more, so this pays for large databases only.
-    pub shrinks_in_steps: bool,
     /// Whether each page ends with a checksum, which is checked when the page is read.
     pub page_checksums: bool,
 }
@@ -195,13 +188,13 @@ impl Databases {
         self.uses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How long the commits of a database took, in all the time that this process has used it.
+    /// How long the commits to `file` took, in all the time that this process has used it.
     /// Whoever commits notes it, because there is no clock here.
     #[must_use]
-    pub fn commit_times(&self, layout: &Layout) -> Arc<Histogram> {
+    pub fn commit_times(&self, file: &'static str) -> Arc<Histogram> {
         let times = self.commit_times.lock();
         let mut times = times.unwrap_or_else(PoisonError::into_inner);
-        let times = times.entry(layout.file);
+        let times = times.entry(file);
         Arc::clone(times.or_insert_with(|| Arc::new(Histogram::new(DISK_SECONDS))))
     }
 
@@ -211,10 +204,16 @@ impl Databases {
         self.uses().get(layout.file).map_or(0, |used| used.open)
     }
 
-    /// The error after which the database may not be written; none if it may.
+    /// Whether anything has the log or a database open.
     #[must_use]
-    pub fn ended(&self, layout: &Layout) -> Option<String> {
-        self.uses().get(layout.file)?.ended.clone()
+    pub fn is_in_use(&self) -> bool {
+        self.uses().values().any(|used| used.open > 0)
+    }
+
+    /// The error after which the log or a database may not be written; none if all may.
+    #[must_use]
+    pub fn ended(&self) -> Option<String> {
+        self.uses().values().find_map(|used| used.ended.clone())
     }
 
     /// Rewrites the write-ahead log in place and syncs it, so that SQLite recovers only bytes that
@@ -223,7 +222,7 @@ impl Databases {
     /// when there is none.
     ///
     /// # Errors
-    /// When a connection is open, when the disk fails, or when a synced part of the log is missing.
+    /// When a connection is open, or the disk fails.
     pub fn rewrite_wal(&self, disk: &dyn Disk, layout: &Layout) -> Result<u64, DatabaseError> {
         let open = self.open_connections(layout);
         if open > 0 {
@@ -231,21 +230,6 @@ impl Databases {
             return Err(DatabaseError::InUse { file, open });
         }
         let wal = format!("{}-wal", self.path(layout.file));
-        if layout.synced {
-            let content = disk.read(Path::new(&wal));
-            let content = content.map_err(|source| DatabaseError::Io {
-                file: wal.clone(),
-                source,
-            })?;
-            if let Some(frame) = hole(&content.unwrap_or_default()) {
-                return Err(DatabaseError::Corrupt {
-                    file: wal,
-                    detail: format!(
-                        "frame {frame} of the write-ahead log was synced and is not there"
-                    ),
-                });
-            }
-        }
         let bytes = disk
             .write_anew(Path::new(&wal))
             .map_err(|source| DatabaseError::Io { file: wal, source })?;
@@ -275,7 +259,9 @@ impl Databases {
         if is_new && layout.page_checksums {
             reserve_checksums(&connection).map_err(sql)?;
         }
-        if is_new && layout.shrinks_in_steps {
+        if is_new {
+            // Free pages can then go back in small steps. Measured: 1 % more bytes in the
+            // write-ahead log with batches, 4 % with single small puts.
             connection
                 .pragma_update(None, "auto_vacuum", "INCREMENTAL")
                 .map_err(sql)?;
@@ -297,12 +283,6 @@ impl Databases {
             .pragma_update(None, "journal_size_limit", layout.wal_bytes)
             .map_err(sql)?;
         create_tables(&connection, layout).map_err(sql)?;
-        if layout.synced {
-            connection
-                .query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))
-                .inspect_err(|error| connection.forbid_writes(error))
-                .map_err(sql)?;
-        }
         Ok(connection)
     }
 
@@ -423,8 +403,6 @@ mod tests {
         cache_kib: 256,
         statements: 8,
         wal_bytes: 1 << 20,
-        synced: false,
-        shrinks_in_steps: false,
         page_checksums: false,
     };
 

@@ -68,8 +68,8 @@ impl fmt::Display for Rate {
 /// The files in which writes are lost or misdirected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// Write-ahead logs: the files whose names end in `-wal`. Their frames are chained, so that a
-    /// reader notices a missing one.
+    /// Write-ahead logs: the files whose names end in `-wal` or `.wal`. Their records are chained,
+    /// so that a reader notices a missing one.
     WriteAheadLogs,
     /// Any file. A page of a database whose write was lost is the old page, and nothing in it says
     /// that it is old.
@@ -79,7 +79,7 @@ pub enum Reach {
 impl Reach {
     /// Whether the file at `path` is affected.
     pub(super) fn covers(self, path: &str) -> bool {
-        self == Self::AllFiles || path.ends_with("-wal")
+        self == Self::AllFiles || path.ends_with("-wal") || path.ends_with(".wal")
     }
 }
 
@@ -147,6 +147,10 @@ pub struct DiskSpeed {
     pub sync: Duration,
     /// By how many thousandths a sync takes longer at most. Each sync draws its own time.
     pub jitter_permille: u32,
+    /// How much longer a sync takes for each KiB that was written to its file since the last one.
+    pub per_kib: Duration,
+    /// How often a sync stalls for one to three seconds.
+    pub stalls: Rate,
 }
 
 impl DiskSpeed {
@@ -158,6 +162,8 @@ impl DiskSpeed {
             write: Duration::ZERO,
             sync: Duration::ZERO,
             jitter_permille: 0,
+            per_kib: Duration::ZERO,
+            stalls: Rate::NEVER,
         }
     }
 
@@ -169,6 +175,18 @@ impl DiskSpeed {
             write: Duration::from_micros(4),
             sync,
             jitter_permille: 300,
+            ..Self::instant()
+        }
+    }
+
+    /// An SD card: an fsync takes 10 ms, and writes flow at 10 MB/s. One fsync in 200 stalls while
+    /// the card erases blocks.
+    #[must_use]
+    pub const fn sd_card() -> Self {
+        Self {
+            per_kib: Duration::from_micros(100),
+            stalls: Rate::per_million(5_000),
+            ..Self::syncing_in(Duration::from_millis(10))
         }
     }
 
@@ -179,6 +197,7 @@ impl DiskSpeed {
             read: self.read * factor,
             write: self.write * factor,
             sync: self.sync * factor,
+            per_kib: self.per_kib * factor,
             ..self
         }
     }
@@ -190,6 +209,8 @@ impl DiskSpeed {
             write: one.write.max(other.write),
             sync: one.sync.max(other.sync),
             jitter_permille: one.jitter_permille.max(other.jitter_permille),
+            per_kib: one.per_kib.max(other.per_kib),
+            stalls: one.stalls.max(other.stalls),
         }
     }
 }
@@ -252,8 +273,10 @@ impl Condition {
         self.impairments.remove(&id);
     }
 
-    /// Ends everything that is wrong. The disk keeps its speed, because that is no fault.
+    /// Ends everything that is wrong. The disk keeps its speed, because that is no fault, but it
+    /// stalls no more.
     pub(super) fn heal(&mut self) {
+        self.speed.stalls = Rate::NEVER;
         self.impairments.clear();
         self.capacity = None;
         self.faults = DiskFaults::none();

@@ -112,6 +112,15 @@ impl FileImage {
         self.content.resize(length, 0);
     }
 
+    /// The bytes that were written since the last sync.
+    pub(super) fn unsynced_bytes(&self) -> usize {
+        let lengths = self.pending.iter().map(|change| match change {
+            Change::Write { length, .. } => *length,
+            Change::Resize { .. } => 0,
+        });
+        lengths.sum()
+    }
+
     /// Makes all changes so far durable, except those that the device lost.
     pub(super) fn sync(&mut self) {
         self.pending.clear();

@@ -53,6 +53,10 @@ impl Disk for Mount {
         Some(self.disk.registration.name().to_owned())
     }
 
+    fn block_bytes(&self) -> u64 {
+        super::SECTOR as u64
+    }
+
     fn find(&self, path: &Path) -> io::Result<Found> {
         let path = text(path)?;
         self.with(path, |state, _| {

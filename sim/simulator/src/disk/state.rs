@@ -195,6 +195,9 @@ impl State {
         } else {
             self.rng.random_range(0..=most)
         };
+        if self.speed.stalls.fires(&mut self.rng) {
+            self.stall += Duration::from_millis(self.rng.random_range(1_000..=3_000));
+        }
         self.speed.sync + self.speed.sync * permille / 1000
     }
 
@@ -370,6 +373,8 @@ impl State {
         }
         let fails = self.faults.sync_error.fires(&mut self.rng);
         let file = self.image.file_mut(inode).ok_or(Failure::Missing)?;
+        let kib = file.unsynced_bytes().div_ceil(1024);
+        self.owed += self.speed.per_kib * u32::try_from(kib).unwrap_or(u32::MAX);
         if fails {
             file.sync_failed();
             self.count(DiskFault::SyncError);

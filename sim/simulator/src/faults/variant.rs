@@ -170,10 +170,11 @@ impl Variant<'_> {
             }
             Kind::SlowDisk => {
                 let sync = Duration::from_millis(self.rng.random_range(10..150));
-                Fault::Disk(DiskImpairment::Slow(
-                    self.node(),
-                    DiskSpeed::syncing_in(sync),
-                ))
+                let speed = match self.number % 3 {
+                    2 => DiskSpeed::sd_card(),
+                    _ => DiskSpeed::syncing_in(sync),
+                };
+                Fault::Disk(DiskImpairment::Slow(self.node(), speed))
             }
             Kind::StalledDisk => Fault::Disk(DiskImpairment::Stalled(self.node())),
             Kind::FullDisk => Fault::Disk(DiskImpairment::Full(

@@ -31,7 +31,7 @@ fn put(directory: &Directory, file: &str) {
 /// Writes the least content that a node with a log has.
 fn fill(staged: &Directory) -> Result<(NodeRecord, ()), DirectoryError> {
     put(staged, MEMBER_VIEW);
-    put(staged, LOG_DATABASE);
+    put(staged, LOG_HEAD);
     Ok((record(), ()))
 }
 
@@ -39,7 +39,7 @@ fn settled(parent: &tempfile::TempDir) -> Directory {
     let directory = directory(parent);
     drop(directory.enter().unwrap());
     StdDisk
-        .write(&directory.path().join("log.db"), b"", Access::Private)
+        .write(&directory.path().join(LOG_HEAD), b"", Access::Private)
         .unwrap();
     directory.write_identity(&record()).unwrap();
     directory
@@ -91,7 +91,7 @@ fn a_used_directory_is_gone_on_with_and_never_made_anew() {
 fn a_missing_log_a_foreign_directory_and_a_newer_format_are_refused() {
     let parent = tempfile::tempdir().unwrap();
     let directory = settled(&parent);
-    StdDisk.remove(&directory.path().join("log.db")).unwrap();
+    StdDisk.remove(&directory.path().join(LOG_HEAD)).unwrap();
     assert!(matches!(
         directory.inspect(Beginning::Usual),
         Err(DirectoryError::LogMissing { .. })
@@ -135,9 +135,7 @@ fn no_error_advises_to_delete_databases() {
     directory.write_identity(&outdated).unwrap();
     refusals.push(refusal());
     directory.write_identity(&record()).unwrap();
-    StdDisk
-        .remove(&directory.path().join(LOG_DATABASE))
-        .unwrap();
+    StdDisk.remove(&directory.path().join(LOG_HEAD)).unwrap();
     refusals.push(refusal());
     for refused in refusals {
         let text = refused.to_string();
@@ -221,7 +219,7 @@ fn interrupted_creation_of_a_cluster_begins_anew_only_with_the_same_command() {
         staging.build(fill).unwrap();
         drop(lock);
         let names = directory.list().unwrap();
-        assert_eq!(names, [IDENTITY, LOG_DATABASE, MEMBER_VIEW]);
+        assert_eq!(names, [IDENTITY, LOG_HEAD, MEMBER_VIEW]);
         let found = directory.inspect(Beginning::Existing);
         assert_eq!(found.unwrap(), Some(record()));
         let used = directory.begin(origin);
@@ -291,7 +289,7 @@ fn a_directory_that_a_node_has_left_is_free() {
     directory.refuse_foreign().unwrap();
     Staging::new(&directory, Origin::Join).build(fill).unwrap();
     let names = directory.list().unwrap();
-    assert_eq!(names, [IDENTITY, LOG_DATABASE, MEMBER_VIEW]);
+    assert_eq!(names, [IDENTITY, LOG_HEAD, MEMBER_VIEW]);
 }
 
 #[test]
@@ -305,7 +303,7 @@ fn node_starts_as_it_was_beside_uncommitted_content_and_keeps_only_that_of_a_joi
     assert_eq!(found.unwrap(), Some(record()));
     drop(directory.enter().unwrap());
     let names = directory.list().unwrap();
-    assert_eq!(names, [IDENTITY, LOG_DATABASE, "staging.join"]);
+    assert_eq!(names, [IDENTITY, LOG_HEAD, "staging.join"]);
 }
 
 #[test]
