@@ -94,6 +94,9 @@ pub(super) struct Put {
     /// The keys to write.
     #[arg(long, value_enum, default_value_t = Keys::Sequential)]
     pub(super) keys: Keys,
+    /// Each client begins a put at most this often, in milliseconds.
+    #[arg(long, default_value_t = 0)]
+    pub(super) every_ms: u16,
 }
 
 /// The arguments of `quorate bench get`.
@@ -246,7 +249,7 @@ pub(super) struct Compare {
     /// Seconds of each load.
     #[arg(long, default_value_t = 5)]
     pub(super) seconds: u64,
-    /// Seconds of the load that counts written bytes. It must be long enough to include
+    /// Seconds of each load that counts written bytes. It must be long enough to include
     /// checkpoints.
     #[arg(long, default_value_t = 60)]
     pub(super) write_seconds: u64,

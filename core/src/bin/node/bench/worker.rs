@@ -15,6 +15,11 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(1);
 
 /// One client of a load.
 pub(super) trait Worker: Send + 'static {
+    /// The least time from the beginning of one operation to the next.
+    fn period(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Sends operation `number` and waits for its response.
     fn step(&mut self, number: u64) -> impl Future<Output = Result<Response, Status>> + Send;
 }
@@ -51,6 +56,9 @@ async fn client<W: Worker>(
                 tokio::time::sleep(PAUSE_AFTER_ERROR).await;
             }
             Err(_) => tally.failed("timed out"),
+        }
+        if !worker.period().is_zero() {
+            tokio::time::sleep_until((begun + worker.period()).into()).await;
         }
     }
     tally

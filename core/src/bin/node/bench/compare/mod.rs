@@ -9,10 +9,12 @@
 //! * `bar`: a target, and whether a figure keeps it
 //! * `round`: one system, measured once
 //! * `figures`: the measured values by name, over all rounds
+//! * `floor`: what one fsync and one round trip cost here
 //! * `table`: the figures of both systems and the targets, in Markdown
 
 mod bar;
 mod figures;
+mod floor;
 mod plan;
 mod round;
 mod table;
@@ -69,6 +71,7 @@ pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
     let mut measured: Vec<_> = programs.map(|one| (one, Figures::default())).collect();
     let name = format!("quorate-bench-{}", std::process::id());
     let scratch = Scratch::new(&compare.directory, &name)?;
+    let floor = floor::measure(&scratch.0).context(Exit::Failed, "measuring the floor")?;
     for number in 1..=compare.rounds {
         let mut turns: Vec<_> = measured.iter_mut().collect();
         if number.is_multiple_of(2) {
@@ -87,6 +90,6 @@ pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
             round.measure(number == 1).await?;
         }
     }
-    print::text(&table::markdown(&measured, &wanted));
+    print::text(&(floor + &table::markdown(&measured, &wanted)));
     Ok(())
 }

@@ -114,10 +114,12 @@ pub(super) const IDLE_CPU: &str = "idle, % of a core per node";
 pub(super) const IDLE_WRITTEN: &str = "idle, bytes written, all nodes";
 pub(super) const WRITTEN_SINGLE: &str = "bytes written per put, 1 client, all nodes";
 pub(super) const WRITTEN_MANY: &str = "bytes written per put, 64 clients, all nodes";
+pub(super) const QUIET_NEW: &str = "quiet cluster, new, GB written a day, all nodes";
+pub(super) const QUIET_USED: &str = "quiet cluster, after 100 MB, GB written a day, all nodes";
 pub(super) const KILLED: &str = "leader killed to next write, ms";
 pub(super) const STOPPED: &str = "leader stopped to next write, ms";
 
-const OTHERS: [(&str, Bar, usize); 11] = [
+const OTHERS: [(&str, Bar, usize); 13] = [
     (START, Bar::AtMost(300.0), 0),
     (IDLE_MEMORY, Bar::AtMost(20.0), 1),
     (LOADED_MEMORY, Bar::AtMost(64.0), 1),
@@ -126,7 +128,9 @@ const OTHERS: [(&str, Bar, usize); 11] = [
     (IDLE_CPU, Bar::AtMost(0.5), 2),
     (IDLE_WRITTEN, Bar::AtMost(0.0), 0),
     (WRITTEN_SINGLE, Bar::AtMostTimes(1.0), 0),
-    (WRITTEN_MANY, Bar::AtMostTimes(1.0), 0),
+    (WRITTEN_MANY, Bar::AtMostTimes(0.8), 0),
+    (QUIET_NEW, Bar::None, 1),
+    (QUIET_USED, Bar::AtMostTimes(0.15), 1),
     (KILLED, Bar::AtMost(600.0), 0),
     (STOPPED, Bar::AtMost(50.0), 0),
 ];

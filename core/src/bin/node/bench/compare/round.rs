@@ -23,6 +23,14 @@ const LOADED: &str = "put --prefix /loaded/ --value-size 1024 --total 100000 --s
 /// One list of many small keys.
 const LIST: &str = "range --preload 1000000 --value-size 16 --limit 0 --stream --clients 1 \
     --total 1 --seconds 600 --timeout-ms 600000";
+/// The writes of a Kubernetes without work: its leases are renewed seven times a second.
+const QUIET: &str = "put --clients 1 --every-ms 143 --value-size 600 --keys random --key-space 53";
+/// Writes more than a log keeps, so that its files are reused from then on.
+const WARM_UP: &str = "put --clients 1 --prefix /warm/ --value-size 50000 --total 2000 \
+    --seconds 600";
+/// The time in which a cluster writes out what a load has left.
+const SETTLING: Duration = Duration::from_secs(5);
+const PUTS_A_QUIET_DAY: f64 = 7.0 * 86_400.0;
 /// Writes while the leader ends.
 const OUTAGE: &str = "failover --kill-after-ms 500 --probe-ms 5 --seconds 20 --timeout-ms 5000";
 
@@ -65,9 +73,7 @@ impl Round<'_> {
             if seconds > 0 && once(name) {
                 let line = format!("put --clients {clients} --seconds {seconds}");
                 let report = self.load(&cluster, name, &line).await?;
-                let bytes = report.servers.map_or(0, |cost| cost.written_bytes);
-                let puts = report.latency.ops.max(1);
-                self.figures.add(name, bytes as f64 / puts as f64);
+                self.figures.add(name, bytes_per_operation(&report));
             }
         }
         if once(plan::LOADED_MEMORY) {
@@ -83,6 +89,11 @@ impl Round<'_> {
             }
         }
         cluster.stop_all().await?;
+        for (name, warm_up) in [(plan::QUIET_NEW, None), (plan::QUIET_USED, Some(WARM_UP))] {
+            if compare.write_seconds > 0 && once(name) {
+                self.quiet(name, warm_up).await?;
+            }
+        }
         if once(plan::LIST_MEMORY) {
             self.list().await?;
         }
@@ -128,6 +139,21 @@ impl Round<'_> {
         let mut cluster = Cluster::start(self.program.clone(), &alone.0, 1).await?;
         let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
         self.figures.add(plan::START, milliseconds);
+        cluster.stop_all().await
+    }
+
+    /// The bytes that a fresh cluster writes under the quiet load, after the load `warm_up`.
+    async fn quiet(&mut self, name: &str, warm_up: Option<&str>) -> Result<(), Failure> {
+        let directory = Scratch::new(self.directory, "quiet")?;
+        let mut cluster = Cluster::start(self.program.clone(), &directory.0, NODES).await?;
+        if let Some(line) = warm_up {
+            self.load(&cluster, name, line).await?;
+        }
+        tokio::time::sleep(SETTLING).await;
+        let line = format!("{QUIET} --seconds {}", self.compare.write_seconds);
+        let report = self.load(&cluster, name, &line).await?;
+        let gigabytes = bytes_per_operation(&report) * PUTS_A_QUIET_DAY / 1e9;
+        self.figures.add(name, gigabytes);
         cluster.stop_all().await
     }
 
@@ -180,6 +206,11 @@ impl Round<'_> {
     }
 }
 
+fn bytes_per_operation(report: &Report) -> f64 {
+    let bytes = report.servers.as_ref().map_or(0, |cost| cost.written_bytes);
+    bytes as f64 / report.latency.ops.max(1) as f64
+}
+
 /// The values of a flag, separated by commas.
 fn joined(values: &[impl ToString]) -> String {
     let values: Vec<_> = values.iter().map(ToString::to_string).collect();
@@ -192,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_slow_measurements_are_valid_command_lines() {
-        for line in [WATCHERS, LOADED, LIST] {
+        for line in [WATCHERS, LOADED, LIST, QUIET, WARM_UP] {
             Load::parse(line, "--clients 64 --total 9 --seconds 5").unwrap();
         }
         Load::parse(OUTAGE, "--kill-pid 2 --signal term").unwrap();

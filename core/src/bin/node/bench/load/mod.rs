@@ -26,7 +26,7 @@ use super::worker::{Worker, drive};
 use crate::exit::Failure;
 use quorate::proto::etcdserverpb::RangeRequest;
 use single::{Call, preload};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(super) use failover::OUTAGE_MS;
 pub(super) use watch::BYTES_PER_WATCHER;
@@ -39,7 +39,10 @@ pub(super) async fn run(load: &Load) -> Result<Report, Failure> {
         measure(name, settings, &["call"], workers).await
     };
     match load {
-        Load::Put(put) => repeat("put", Call::Put(put.keys)).await,
+        Load::Put(put) => {
+            let period = Duration::from_millis(put.every_ms.into());
+            repeat("put", Call::Put(put.keys, period)).await
+        }
         Load::Get(get) => {
             preload(settings, get.preload).await?;
             let request = RangeRequest {

@@ -9,6 +9,7 @@ use crate::bench::worker::{Worker, drive};
 use crate::exit::{Context, Exit, Failure};
 use quorate::proto::etcdserverpb::request_op::Request;
 use quorate::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use std::time::Duration;
 use tonic::Status;
 
 /// Puts in one transaction of a preload. etcd takes at most 128.
@@ -17,7 +18,8 @@ const PRELOAD_PUTS: u64 = 100;
 /// The request that a client repeats.
 #[derive(Clone)]
 pub(super) enum Call {
-    Put(Keys),
+    /// Puts, with the least time from the beginning of one to the next.
+    Put(Keys, Duration),
     /// This request, for a random key.
     Get(RangeRequest),
     Range(RangeRequest),
@@ -35,11 +37,18 @@ impl Call {
 }
 
 impl Worker for (Client, Call) {
+    fn period(&self) -> Duration {
+        match self.1 {
+            Call::Put(_, period) => period,
+            _ => Duration::ZERO,
+        }
+    }
+
     async fn step(&mut self, number: u64) -> Result<Response, Status> {
         let (Client { kv, source }, call) = self;
         match call {
-            Call::Put(Keys::Sequential) => drop(kv.put(source.put(number)).await?),
-            Call::Put(Keys::Random) => {
+            Call::Put(Keys::Sequential, _) => drop(kv.put(source.put(number)).await?),
+            Call::Put(Keys::Random, _) => {
                 let number = source.key_number();
                 kv.put(source.put(number)).await?;
             }
