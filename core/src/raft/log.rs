@@ -279,8 +279,8 @@ impl Log {
 
     /// Waits for all that is queued, and writes the committed id and the positions of peers.
     ///
-    /// An orderly shutdown thus loses no position that could reveal a peer's rollback, and no purge
-    /// is still running when the log is opened again.
+    /// An orderly shutdown thus loses no position that could reveal a peer's rollback, and no
+    /// segment is still being recycled when the log is opened again.
     ///
     /// # Errors
     /// When the log cannot be written any more.

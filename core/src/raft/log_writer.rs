@@ -1,14 +1,16 @@
 //! The one task that writes the log: group commit, and the recycling of segments beside it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::FutureExt as _;
 
 use super::journal::{Journal, Piggyback, Recycling, Step};
 use super::log::{LogShared, failed};
 use super::log_memory::Job;
 use crate::event::Event;
 use crate::runtime::fault_point;
-use crate::runtime::{self, Worker, planted};
+use crate::runtime::{self, Task, Worker, planted};
 use crate::storage::sqlite::DatabaseError;
 
 /// Writes what is queued until the log is closed and the queue is empty, or until the first error.
@@ -16,7 +18,7 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
     let writer = runtime::worker("log-writer");
     let recycler = runtime::worker("log-recycler");
     let journal = Arc::new(Mutex::new(journal));
-    let is_recycling = Arc::new(AtomicBool::new(false));
+    let mut recycling: Option<Task<()>> = None;
     while let Some((jobs, piggyback)) = next_write(&shared).await {
         for job in &jobs {
             if let Job::Truncate { from, .. } = job {
@@ -26,7 +28,7 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
         fault_point!("buggify/log.taken");
         let steps: Vec<Step> = jobs.iter().filter_map(Job::step).collect();
         let began = runtime::now();
-        let (written, recycling) = {
+        let (written, due) = {
             let journal = Arc::clone(&journal);
             let write = move || {
                 let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,31 +36,36 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
             };
             writer.run(write).await
         };
-        let took = runtime::now() - began;
-        shared.sync_times.observe(took);
-        let took = super::pace::micros(took);
-        let usual = shared.sync_micros.swap(took, Ordering::Relaxed).min(took);
-        shared.usual_sync_micros.store(usual, Ordering::Relaxed);
+        // Giving segments back writes no batch, and says nothing about the time of an fsync.
+        if !matches!(written, Ok(0)) {
+            let took = runtime::now() - began;
+            shared.sync_times.observe(took);
+            let took = super::pace::micros(took);
+            let usual = shared.sync_micros.swap(took, Ordering::Relaxed).min(took);
+            shared.usual_sync_micros.store(usual, Ordering::Relaxed);
+        }
         fault_point!("buggify/log.written");
+        // After a flush the node may unlock its directory, so no file may change any more.
+        let is_flush = jobs.iter().any(|job| matches!(job, Job::Piggyback { .. }));
+        if let Some(task) = recycling.take_if(|_| is_flush) {
+            let _ended = task.await;
+        }
         if !finish(&shared, jobs, written) {
             return;
         }
-        if let Some(recycling) = recycling
-            && !is_recycling.swap(true, Ordering::Relaxed)
-        {
-            let task = recycle(recycler.clone(), recycling, Arc::clone(&is_recycling));
-            drop(runtime::spawn(task));
+        if let Some(due) = due.filter(|_| !is_flush) {
+            let _ended = recycling.take_if(|task| task.now_or_never().is_some());
+            recycling.get_or_insert_with(|| runtime::spawn(recycle(recycler.clone(), due)));
         }
     }
 }
 
 /// Runs concurrently with the next writes. After an error the next write is refused, which ends
 /// this instance.
-async fn recycle(worker: Worker, recycling: Recycling, is_recycling: Arc<AtomicBool>) {
+async fn recycle(worker: Worker, recycling: Recycling) {
     if let Err(error) = worker.run(move || recycling.run()).await {
         tracing::warn!(%error, "the segments of the log could not be recycled");
     }
-    is_recycling.store(false, Ordering::Relaxed);
 }
 
 /// Waits until something is queued and takes all of it. None when the log is closed.

@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use super::clients;
 use super::put;
+use super::stale_view::forget_commit_index;
 use super::world::{World, block_on, node};
 use crate::running::eventually;
 
@@ -96,10 +97,7 @@ fn a_power_failure_does_not_bring_old_rights_back() {
         let _ = fs::remove_file(&file);
         let _ = fs::copy(world.path("before").join(name), file);
     }
-    let log = rusqlite::Connection::open(world.path("b").join("log.db")).unwrap();
-    let forgotten = log.execute("DELETE FROM fact WHERE name = 'committed'", []);
-    assert_eq!(forgotten.unwrap(), 1);
-    drop(log);
+    forget_commit_index(&world.path("b"));
 
     world.start("b", &["start", "--existing"]);
     let refused = read_without_user(world.channel("b")).unwrap_err();

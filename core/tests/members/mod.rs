@@ -237,8 +237,7 @@ fn an_older_copy_of_the_data_takes_no_part_alone_and_ends_when_a_peer_remembers(
     world.copy("c", "c-of-yesterday");
     world.start("c", &["start", "--existing"]);
     put(&world, "a", "key", "newer");
-    // The other nodes write down what they remember of it once a second.
-    sleep(Duration::from_millis(1_200));
+    // The other nodes write down what they remember of it with their next batch.
     put(&world, "a", "key", "new");
     assert_eq!(get(&world, "c", "key").as_deref(), Some("new"));
     for name in ["a", "b", "c"] {

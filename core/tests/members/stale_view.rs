@@ -1,6 +1,7 @@
 //! A disk that loses writes may bring back the member view with which a node has joined.
 
 use std::fs;
+use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -12,6 +13,19 @@ use quorate::storage::data_dir::{Beginning, Directory};
 use quorate::storage::sqlite::{Databases, OpenMode};
 
 use super::world::{World, node};
+
+/// Sets the commit index in the log of a stopped node back to the first entry.
+pub(super) fn forget_commit_index(directory: &Path) {
+    let record = Directory::new(runtime::disk(), directory.to_owned()).look(Beginning::Existing);
+    let id = record.unwrap().unwrap().identity.node;
+    let databases = Databases::new(directory, None);
+    let opened = Journal::open(runtime::disk(), &databases, OpenMode::MustExist, id);
+    let forgotten = Piggyback {
+        committed: Some(log_id(0, 0)),
+        ..Piggyback::default()
+    };
+    opened.unwrap().0.write(&[], &forgotten).unwrap();
+}
 use crate::running::eventually;
 
 #[test]
@@ -37,14 +51,7 @@ fn a_view_from_its_time_as_a_spare_takes_no_log_from_a_node() {
     }
     let databases = Databases::new(&directory, None);
     drop(State::open(&databases, OpenMode::CreateIfMissing).unwrap());
-    let record = Directory::new(runtime::disk(), directory.clone()).look(Beginning::Existing);
-    let id = record.unwrap().unwrap().identity.node;
-    let opened = Journal::open(runtime::disk(), &databases, OpenMode::MustExist, id);
-    let forgotten = Piggyback {
-        committed: Some(log_id(0, 0)),
-        ..Piggyback::default()
-    };
-    opened.unwrap().0.write(&[], &forgotten).unwrap();
+    forget_commit_index(&directory);
     fs::write(directory.join("members.view"), as_spare).unwrap();
 
     world.start("b", &["start", "--existing"]);

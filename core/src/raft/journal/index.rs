@@ -112,8 +112,18 @@ impl Index {
         present.map(|index| (index, self.entries[(index - self.indexes.start) as usize].1))
     }
 
-    /// The contents of a log that takes `bytes` on the disk.
-    pub(super) fn contents(&self, bytes: u64) -> Contents {
+    /// The bytes from the first entry to the last one, summed over the segments.
+    fn bytes(&self) -> u64 {
+        let (mut bytes, mut end) = (0, Position::default());
+        for (_, Extent { at, bytes: own }) in &self.entries {
+            let from = if at.segment == end.segment { end } else { *at };
+            end = at.plus(*own);
+            bytes += end.offset - from.offset;
+        }
+        bytes
+    }
+
+    pub(super) fn contents(&self) -> Contents {
         let top = self.entries.back();
         let top = top.map(|(term, _)| log_id(*term, self.indexes.end - 1));
         let last = top.or(self.purged);
@@ -124,7 +134,7 @@ impl Index {
             // A stale committed id is safe, one ahead of the log is not.
             committed: self.committed.min(last),
             peer_positions: self.peers.clone().into_iter().collect(),
-            bytes,
+            bytes: self.bytes(),
         }
     }
 }

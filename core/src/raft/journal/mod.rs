@@ -34,6 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::format::{Position, Record};
 use self::index::Index;
 pub use self::reader::{Inspection, JournalReader};
+use self::replay::Damage;
 use self::segments::{Segment, Segments};
 use super::types::{Entry, LogId, Vote};
 use crate::ids::NodeId;
@@ -106,7 +107,7 @@ pub struct Contents {
     pub committed: Option<LogId>,
     /// The last known positions of the peers.
     pub peer_positions: Vec<(NodeId, PeerPosition)>,
-    /// The bytes of the segments from the first entry to the end of the log.
+    /// The bytes of the entries, with the padding between them.
     pub bytes: u64,
 }
 
@@ -138,10 +139,13 @@ impl Journal {
             Segments::create_if_missing(&disk, databases.directory(), owner)?;
         }
         let (segments, replayed) = Segments::read(disk, databases.directory())?;
+        // Beside a foreign `log.head` each segment looks damaged, so the owner comes first.
+        if !matches!(replayed.damage, Some(Damage::HeadMissing | Damage::Head)) {
+            segments.check_owner(owner)?;
+        }
         if let Some(damage) = replayed.damage {
             return Err(segments.refusal(damage));
         }
-        segments.check_owner(owner)?;
         let (at, batch) = replayed.last_batch;
         let current = segments.get(at.segment);
         let current = current.expect("the last batch was read from a segment");
@@ -149,6 +153,7 @@ impl Journal {
         segments.write(&current, at.offset, &batch)?;
         segments.sync(&current)?;
         segments.sync_names()?;
+        let contents = replayed.index.contents();
         let journal = Self {
             segments: Arc::new(segments),
             index: Arc::new(Mutex::new(replayed.index)),
@@ -156,7 +161,6 @@ impl Journal {
             end: at.plus(batch.len()),
             registration,
         };
-        let contents = journal.reader().contents(journal.end);
         Ok((journal, contents))
     }
 

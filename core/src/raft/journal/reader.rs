@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::format::{Extent, Position, Record};
+use super::format::{Extent, Record};
 use super::index::Index;
 use super::segments::{Segment, Segments};
 use super::{Contents, lock};
@@ -30,13 +30,6 @@ struct Run {
 impl JournalReader {
     pub(super) fn new(segments: Arc<Segments>, index: Arc<Mutex<Index>>) -> Self {
         Self { segments, index }
-    }
-
-    /// The contents of a log whose last batch ends at `end`.
-    pub(super) fn contents(&self, end: Position) -> Contents {
-        let index = lock(&self.index);
-        let first = index.first_at().unwrap_or(end);
-        index.contents(self.segments.bytes_between(first, end))
     }
 
     /// Reads the entries of `range` that are present, until it has about `max_bytes`. It returns at
@@ -108,11 +101,11 @@ impl Inspection {
         let (segments, replayed) = Segments::read(disk, directory)?;
         let segments = Arc::new(segments);
         let reader = |index| JournalReader::new(Arc::clone(&segments), Arc::new(Mutex::new(index)));
-        let (last, (at, batch)) = (reader(replayed.index), replayed.last_batch);
-        let earlier = replayed.earlier.into_iter().map(reader);
+        let contents = replayed.index.contents();
+        let parts = replayed.earlier.into_iter().chain([replayed.index]);
         Ok(Self {
-            contents: last.contents(at.plus(batch.len())),
-            parts: earlier.chain([last]).collect(),
+            contents,
+            parts: parts.map(reader).collect(),
             damage: replayed.damage.map(|damage| segments.refusal(damage)),
         })
     }

@@ -176,14 +176,6 @@ impl Segments {
         lock(&self.open).range(..number).next().is_some()
     }
 
-    /// The bytes between two positions.
-    pub(super) fn bytes_between(&self, from: Position, to: Position) -> u64 {
-        let open = lock(&self.open);
-        let passed = open.range(from.segment..to.segment.max(from.segment));
-        (passed.map(|(_, segment)| segment.bytes()).sum::<u64>() + to.offset)
-            .saturating_sub(from.offset)
-    }
-
     /// Makes the segment of this number ready for a batch, unless it is. The one before it exists.
     pub(super) fn prepare(&self, number: u64) -> Result<(), DatabaseError> {
         let mut spares = lock(&self.spares);

@@ -150,7 +150,7 @@ fn replay(file: &[u8]) -> (Option<LogId>, Option<Damage>) {
     let mut replay = Replay::new(HEAD);
     replay.segment(1, &Bytes::copy_from_slice(file));
     let Replayed { index, damage, .. } = replay.finish();
-    (index.contents(0).last, damage)
+    (index.contents().last, damage)
 }
 
 #[test]
@@ -221,6 +221,22 @@ fn opening_finds_everything_that_was_written_also_after_its_segment_is_recycled(
 }
 
 #[test]
+fn bytes_count_padding_and_batches_that_have_extended_their_segment() {
+    let (directory, mut journal) = new_log();
+    let bytes = || inspect(directory.path()).contents.bytes;
+    for index in 0..3 {
+        write(&mut journal, &[entries(1, index..index + 1)]);
+    }
+    assert_eq!(bytes() / 4096, 2);
+    for index in 3..6 {
+        let mut large = entry(1, index);
+        large.payload.command = Some(vec![1; 1 << 20].into());
+        write(&mut journal, &[Step::Append(vec![large])]);
+    }
+    assert_eq!(bytes() >> 20, 3);
+}
+
+#[test]
 fn committed_is_never_beyond_the_log() {
     let (directory, mut journal) = new_log();
     let piggyback = Piggyback {
@@ -284,8 +300,11 @@ fn a_log_has_one_writer_and_one_owner() {
 
 #[test]
 fn any_file_that_is_missing_cut_swapped_or_noise_is_refused_by_name_and_left_as_it_is() {
-    let [(ours, our_files), (_theirs, their_files)] = [(); 2].map(|()| {
-        let (directory, mut journal) = new_log();
+    let [(ours, our_files), (_theirs, their_files)] = [ME, NodeId(2)].map(|node| {
+        let directory = tempfile::tempdir().unwrap();
+        let place = Databases::new(directory.path(), None);
+        let opened = Journal::open(Arc::new(StdDisk), &place, OpenMode::CreateIfMissing, node);
+        let (mut journal, _) = opened.unwrap();
         for index in 0..100 {
             write(&mut journal, &[entries(1, index..index + 1)]);
         }
@@ -297,10 +316,8 @@ fn any_file_that_is_missing_cut_swapped_or_noise_is_refused_by_name_and_left_as_
         let path = ours.path().join(name);
         let noise = (0..intact.len()).map(|at| (at * at % 251) as u8).collect();
         let cut = intact[..intact.len() - 1].to_vec();
-        // A foreign head makes every segment look foreign, and the message names the first.
-        let foreign = (name != LOG_HEAD).then_some(Some(foreign));
-        let damages = [None, Some(Vec::new()), Some(cut), Some(noise)];
-        for damaged in damages.into_iter().chain(foreign) {
+        let damages = [Vec::new(), cut, noise, foreign].map(Some);
+        for damaged in damages.into_iter().chain([None]) {
             match &damaged {
                 Some(bytes) => StdDisk.write(&path, bytes, Access::Private).unwrap(),
                 None => StdDisk.remove(&path).unwrap(),
