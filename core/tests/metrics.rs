@@ -12,7 +12,7 @@ use crate::cluster::joined;
 use crate::nodes::{config, until};
 
 /// Sends an HTTP request and returns the head and the content of the answer.
-async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
+async fn exchange(address: &str, request: &str, body: &str) -> (String, String) {
     let mut stream = runtime::connect(address).await.unwrap();
     let length = body.len();
     let request = format!(
@@ -22,8 +22,14 @@ async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     let (head, content) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     (head.to_owned(), content.to_owned())
+}
+
+/// Like [`exchange`], for a request that has to succeed.
+async fn ask(address: &str, request: &str, body: &str) -> (String, String) {
+    let (head, content) = exchange(address, request, body).await;
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+    (head, content)
 }
 
 /// The page of a node that leads its cluster alone and has answered a call.
@@ -170,10 +176,42 @@ async fn reads_between_writes_cost_no_commit() {
             );
         }
     }
+    // A pause of the test causes a commit too.
+    let commits = commits(address).await;
+    assert!(commits < 90, "{commits}");
+    node.stop().await;
+}
+
+/// How many commits of held batches a node has timed. The request causes the next one.
+async fn commits(address: &str) -> u32 {
     let (_, page) = ask(address, "GET /metrics", "").await;
     let name = "etcd_disk_backend_commit_duration_seconds_count ";
     let commits = page.lines().find_map(|line| line.strip_prefix(name));
-    // There is still a commit each second.
-    assert!(commits.unwrap().parse::<u32>().unwrap() < 90, "{commits:?}");
+    commits.unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_and_reads_of_the_past_cost_no_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path().join("one"), "one");
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
+    let address = node.client_address();
+    let put = async || ask(address, "POST /v3/kv/put", r#"{"key":"YQ=="}"#).await;
+    let past = r#"{"key":"YQ==","range_end":"AA==","revision":"2"}"#;
+    put().await;
+    for revision in 3..100 {
+        put().await;
+        ask(address, "POST /v3/maintenance/status", "{}").await;
+        let (_, found) = ask(address, "POST /v3/kv/range", past).await;
+        let header = format!(r#""revision":"{revision}""#);
+        assert!(found.contains(&header), "{found}");
+        assert!(found.contains(r#""version":"1""#), "{found}");
+    }
+    let commits = commits(address).await;
+    assert!(commits < 50, "{commits}");
+    // A compaction counts before its commit.
+    ask(address, "POST /v3/kv/compaction", r#"{"revision":"50"}"#).await;
+    let (head, refusal) = exchange(address, "POST /v3/kv/range", past).await;
+    assert!(refusal.contains("compacted"), "{head} {refusal}");
     node.stop().await;
 }

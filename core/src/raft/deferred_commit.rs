@@ -4,10 +4,11 @@
 //! end of `history`, the counters. So the state is committed rarely, in the transaction that
 //! [`Batch::hold`](crate::state::Batch::hold) keeps open, and a client gets its response as soon as
 //! its command is applied. The client must find its own write when it reads next. So a short read
-//! runs inside the transaction ([`State::range_held`]), and every other reader of the state calls
-//! [`DeferredCommit::commit`] first.
+//! runs inside the transaction ([`State::range_held`]). A read of a past revision needs no commit
+//! if the last one has that revision. Every other read calls [`DeferredCommit::commit`] first, so
+//! no periodic task may read in that way.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::metrics::Histogram;
 use crate::runtime::{self, Worker, watch};
 use crate::state::{Feed, State, StateError};
 
-/// The state is committed when nothing has used its transaction for this long. An idle node thus
-/// has nothing left to write.
+/// The state is committed when nothing was applied for this long. An idle node thus has nothing
+/// left to write.
 const PAUSE: Duration = Duration::from_secs(2);
 /// The longest time that applied commands stay uncommitted in SQLite. A hot page is written once
 /// for all puts of this time. Under load the bound on held bytes comes first, and that bound limits
@@ -42,6 +43,8 @@ struct Status {
     /// A held batch could not be committed.
     lost: AtomicBool,
     revision: AtomicI64,
+    /// The weight of the held batches.
+    weight: AtomicUsize,
 }
 
 impl Clone for DeferredCommit {
@@ -68,6 +71,7 @@ impl DeferredCommit {
             holding: AtomicBool::new(false),
             lost: AtomicBool::new(false),
             revision: AtomicI64::new(revision),
+            weight: AtomicUsize::new(0),
         });
         let (held, seen) = watch::channel(0);
         // The task ends when the last `DeferredCommit` is gone. It holds a weak reference, so it
@@ -95,7 +99,7 @@ impl DeferredCommit {
         job: impl FnOnce(&mut State) -> T + Send + 'static,
     ) -> T {
         let (state, status) = (Arc::clone(&self.state), Arc::clone(&self.status));
-        let (result, holding) = self
+        let (result, has_grown) = self
             .worker
             .run(move || {
                 let mut state = lock(&state);
@@ -103,7 +107,7 @@ impl DeferredCommit {
                 (result, status.note(&state))
             })
             .await;
-        self.note_held(holding);
+        self.note_held(has_grown);
         result
     }
 
@@ -118,16 +122,16 @@ impl DeferredCommit {
             Err(_busy) => Err(job),
         };
         match ran {
-            Ok((result, holding)) => {
-                self.note_held(holding);
+            Ok((result, has_grown)) => {
+                self.note_held(has_grown);
                 result
             }
             Err(job) => self.run(job).await,
         }
     }
 
-    fn note_held(&self, holding: bool) {
-        if holding {
+    fn note_held(&self, has_grown: bool) {
+        if has_grown {
             self.held.send_if_modified(|held| {
                 *held += 1;
                 true
@@ -166,16 +170,25 @@ impl DeferredCommit {
     pub fn revision(&self) -> Revision {
         Revision(self.status.revision.load(Ordering::SeqCst))
     }
+
+    /// The current revision, if `revision` is an earlier one that is not compacted.
+    pub fn revision_after(&self, revision: i64) -> Option<Revision> {
+        // In this order: the compacted revision only grows, so both held at the first load.
+        let (current, compacted) = (self.revision(), self.feed.compacted());
+        let past = compacted.0.max(1)..current.0;
+        past.contains(&revision).then_some(current)
+    }
 }
 
 impl Status {
-    /// Copies the status from `state`, and returns whether a batch is held.
+    /// Copies the status from `state`, and returns whether more is held than before.
     fn note(&self, state: &State) -> bool {
         let (holding, lost) = (state.is_holding(), state.is_lost());
-        self.holding.store(holding || lost, Ordering::SeqCst);
+        let was_holding = self.holding.swap(holding || lost, Ordering::SeqCst);
         self.lost.store(lost, Ordering::SeqCst);
         self.revision.store(state.revision().0, Ordering::SeqCst);
-        holding
+        let weight_before = self.weight.swap(state.held_weight(), Ordering::SeqCst);
+        holding && (!was_holding || weight_before != state.held_weight())
     }
 }
 

@@ -33,7 +33,8 @@ use crate::proto::{peer, store};
 use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{
-    Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, StateError, command, members,
+    Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, State, StateError, command,
+    members,
 };
 use crate::storage::sqlite::Databases;
 
@@ -696,8 +697,18 @@ impl Replica {
         if self.disk_stalls() {
             return Ok(report);
         }
-        let readers = self.readers().await.map_err(io::Error::other)?;
-        let Some(readers) = readers else {
+        // The leader asks for a report each second, so a report must not cause a commit.
+        let deferred = &instance.deferred;
+        if deferred.is_holding() {
+            let usage = deferred.run(State::usage).await;
+            let usage = usage.map_err(io::Error::other)?;
+            report.revision = deferred.revision().0;
+            report.compacted = deferred.feed().compacted().0;
+            report.database_bytes = usage.file_bytes;
+            report.database_bytes_in_use = usage.bytes;
+            return Ok(report);
+        }
+        let Some(readers) = self.committed() else {
             return Ok(report);
         };
         let figures = runtime::blocking(move || {

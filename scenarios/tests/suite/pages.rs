@@ -199,7 +199,7 @@ fn page_of_states_that_differ() {
                 .converge(Duration::from_secs(30))
                 .expect("nothing is broken");
             assert!(!standing(cluster).contains("table "));
-            cluster.advance(Duration::from_secs(2));
+            cluster.advance(Duration::from_secs(5));
             tamper(
                 cluster,
                 "UPDATE keys SET lease = 77 WHERE key = CAST('key' AS BLOB)",

@@ -147,6 +147,28 @@ impl EtcdBackend {
         transaction.run(read).await
     }
 
+    /// Serves a read of a past revision from the last commit, if that commit has the revision.
+    async fn range_past(
+        &self,
+        request: &RangeRequest,
+        total: Total,
+    ) -> Result<Option<RangeResponse>, ReadError> {
+        let held = self.replica.serving_transaction();
+        let current = held.and_then(|held| held.revision_after(request.revision));
+        let (Some(current), Some(readers)) = (current, self.replica.committed()) else {
+            return Ok(None);
+        };
+        let request = request.clone();
+        let read = move || readers.with(|reader| reader.range_with(&request, total));
+        let mut response = match self.scan(read).await {
+            Err(ReadError::Rejected(Rejection::FutureRevision)) => return Ok(None),
+            response => response?,
+        };
+        let header = response.header.get_or_insert_default();
+        header.revision = header.revision.max(current.0);
+        Ok(Some(response))
+    }
+
     /// Returns the outcome of a read. A failure is logged, unless Raft is being restarted.
     fn noted<T>(&self, outcome: Result<T, impl Into<ReadError>>) -> Result<T, ReadError> {
         outcome
@@ -280,6 +302,9 @@ impl Backend for EtcdBackend {
 
     async fn range(&self, request: RangeRequest, total: Total) -> Result<RangeResponse, ReadError> {
         if let Some(response) = self.noted(self.range_held(&request, total).await)? {
+            return Ok(response);
+        }
+        if let Some(response) = self.noted(self.range_past(&request, total).await)? {
             return Ok(response);
         }
         let readers = self.noted(self.replica.serving_readers().await)?;

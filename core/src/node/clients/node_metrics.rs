@@ -147,7 +147,12 @@ impl NodeMetrics {
 
     /// Writes the metrics of the state machine. A spare has none.
     async fn write_state(&self, page: &mut Exposition) {
-        let Some(readers) = self.node.replica.committed() else {
+        let replica = &self.node.replica;
+        if !replica.disk_stalls() {
+            // Scrapes are rare enough for a commit each. After an error the figures are older.
+            drop(replica.readers().await);
+        }
+        let Some(readers) = replica.committed() else {
             return;
         };
         let read = runtime::blocking(move || {

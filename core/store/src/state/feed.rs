@@ -244,6 +244,12 @@ impl Feed {
         self.buffer.recent().head
     }
 
+    /// The revision of the last compaction that was applied.
+    #[must_use]
+    pub fn compacted(&self) -> Revision {
+        self.buffer.recent().compacted
+    }
+
     /// A channel that changes after each applied batch, and closes with the state.
     pub fn wakeups(&mut self) -> &mut watch::Receiver<Revision> {
         &mut self.head
@@ -289,7 +295,7 @@ impl Subscription {
     /// that already wait for them.
     #[must_use]
     pub fn compacted(&self) -> Revision {
-        self.0.buffer.recent().compacted
+        self.0.compacted()
     }
 
     /// The changes from revision `first` on, at least one and otherwise about `bytes` of them.

@@ -312,17 +312,18 @@ impl State {
     }
 
     /// Deletes some of the compacted history: a short transaction that looks at no more than
-    /// `limit` versions.
+    /// `limit` versions. Held batches stay held if there is nothing to delete.
     pub fn compact_step(&mut self, limit: u32) -> Result<Sweep, StateError> {
+        self.check_not_lost()?;
+        if self.counters.swept >= compact::end(&self.counters) {
+            return Ok(Sweep::Done);
+        }
         self.commit_held()?;
         let pins = self.pins.lock();
         if *pins > 0 {
             return Ok(Sweep::Pinned);
         }
         let mut counters = self.counters;
-        if counters.swept >= compact::end(&counters) {
-            return Ok(Sweep::Done);
-        }
         self.connection.check_writable()?;
         let transaction = rusqlite::Transaction::new_unchecked(
             &self.connection,

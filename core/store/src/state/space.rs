@@ -65,6 +65,8 @@ fn only_deletes(operation: &RequestOp) -> bool {
 pub struct Usage {
     /// The bytes of the pages that hold data.
     pub bytes: u64,
+    /// The bytes of all pages, free ones included.
+    pub file_bytes: u64,
     /// The value of [`Feed::written`](super::Feed::written) at that moment.
     pub written: u64,
     /// The alarms that are raised.
@@ -83,6 +85,7 @@ impl State {
         let read = || {
             Ok(Usage {
                 bytes: free_pages::bytes_in_use(&self.connection)?.saturating_sub(staged),
+                file_bytes: free_pages::bytes_in_all(&self.connection)?,
                 written: self.feed().written(),
                 alarms: alarms(&self.connection)?,
             })

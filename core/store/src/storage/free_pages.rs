@@ -58,6 +58,14 @@ pub fn bytes_in_use(connection: &Connection) -> rusqlite::Result<u64> {
     Ok(pages.all.saturating_sub(pages.free) * pages.bytes_each)
 }
 
+/// The bytes of all pages: the size of the file after the next checkpoint.
+///
+/// # Errors
+/// When SQLite cannot read.
+pub fn bytes_in_all(connection: &Connection) -> rusqlite::Result<u64> {
+    Pages::read(connection).map(|pages| pages.all * pages.bytes_each)
+}
+
 /// Gives some free pages of a database back to the file system.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 
 use quorate_base::proto::etcdserverpb::RangeRequest;
 use quorate_base::proto::store::{Command, Membership};
-use quorate_store::state::{self, Durability, StateError, Total};
+use quorate_store::state::{self, Durability, StateError, Sweep, Total};
 
 use super::driver::{Driver, compact, delete, log_id, put};
 
@@ -75,6 +75,16 @@ fn everything_else_that_writes_commits_what_is_held_first() {
     hold(&mut driver, put("c", "1"));
     let driver = driver.reopen();
     assert_eq!(driver.everything().len(), 2, "an orderly end loses nothing");
+}
+
+#[test]
+fn periodic_work_commits_nothing() {
+    let mut driver = Driver::new();
+    hold(&mut driver, put("a", "1"));
+    assert_eq!(driver.state.compact_step(100).unwrap(), Sweep::Done);
+    let usage = driver.state.usage().unwrap();
+    assert!((1..=usage.file_bytes).contains(&usage.bytes), "{usage:?}");
+    assert!(driver.state.is_holding());
 }
 
 #[test]
