@@ -28,6 +28,15 @@ impl Instant {
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
+
+    /// Time until the next multiple of `period` that is at least a tenth of a period away. A sleep
+    /// that ends a little early thus does not lead to the same multiple again.
+    #[must_use]
+    pub fn until_round(self, period: Duration) -> Duration {
+        let earliest = self.0 + period / 10;
+        let next = earliest.as_nanos().next_multiple_of(period.as_nanos().max(1));
+        Duration::from_nanos(u64::try_from(next - self.0.as_nanos()).unwrap_or(u64::MAX))
+    }
 }
 
 impl Add<Duration> for Instant {
@@ -144,5 +153,21 @@ impl Sub<Duration> for WallTime {
             self.0
                 .saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_end_at_multiples_of_their_period_and_never_twice_at_one() {
+        let until = |now, period| {
+            let now = Instant::from_start(Duration::from_millis(now));
+            now.until_round(Duration::from_millis(period)).as_millis()
+        };
+        assert_eq!([100, 200, 1_000].map(|ms| until(1_803, ms)), [97, 197, 197]);
+        assert_eq!([199, 200, 201].map(|now| until(now, 100)), [101, 100, 99]);
+        assert_eq!(until(7, 0), 0);
     }
 }

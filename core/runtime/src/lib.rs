@@ -150,6 +150,12 @@ pub fn sleep(duration: Duration) -> Sleep {
     current().sleep(duration)
 }
 
+/// Completes at the [next multiple](Instant::until_round) of `period`. Periodic tasks whose periods
+/// divide each other then share one wake-up of an idle process.
+pub fn next_round(period: Duration) -> Sleep {
+    sleep(now().until_round(period))
+}
+
 /// Randomness for jitter and for spreading load, never for secrets.
 #[must_use]
 pub fn random() -> u64 {

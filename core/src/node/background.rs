@@ -166,9 +166,17 @@ struct HistorySweeper {
 impl HistorySweeper {
     async fn run(self) {
         loop {
-            runtime::sleep(Duration::from_secs(1)).await;
+            runtime::next_round(Duration::from_secs(1)).await;
+            // The position in the feed is taken before the sweep, so no compaction is missed.
+            let mut changes = self.replica.feed().map(|mut feed| feed.wakeups().clone());
+            if let Some(changes) = &mut changes {
+                drop(changes.borrow_and_update());
+            }
             if let Err(error) = self.replica.upkeep().sweep().await {
                 tracing::debug!(%error, "compacted history was not swept");
+            } else if let Some(changes) = &mut changes {
+                // An idle node does not wake the state's thread. The feed closes with the state.
+                let _closed = changes.changed().await;
             }
         }
     }

@@ -51,7 +51,7 @@ impl Pacer {
         let round = self.replica.timing().floor() * 2;
         loop {
             let began = runtime::now();
-            runtime::sleep(round).await;
+            runtime::next_round(round).await;
             self.adapt(runtime::now() - began);
             let has_leader = self.replica.leadership().is_in_touch();
             self.has_leader

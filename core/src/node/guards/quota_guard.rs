@@ -159,7 +159,7 @@ impl QuotaGuard {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut seen = None;
         loop {
-            runtime::sleep(ROUND).await;
+            runtime::next_round(ROUND).await;
             let progress = self.replica.progress();
             let applied = progress.map(|progress| *progress.applied.borrow());
             // An idle node reads nothing.

@@ -34,7 +34,7 @@ impl RaftKeeper {
         let round = replica.timing().floor() * 4;
         let mut stalled = false;
         loop {
-            runtime::sleep(round).await;
+            runtime::next_round(round).await;
             if let Some(unknown) = replica.problem().take_unknown() {
                 return Err(unknown);
             }

@@ -39,7 +39,7 @@ impl SpaceGuard {
         let mut round = ROUND;
         let mut shrinking = LastingFailure::default();
         loop {
-            runtime::sleep(round).await;
+            runtime::next_round(round).await;
             let room = if problem.is_full() {
                 FreeSpace::Scarce
             } else {

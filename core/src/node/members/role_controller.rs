@@ -153,7 +153,7 @@ impl RoleController {
 
     pub(crate) async fn run(mut self) {
         loop {
-            runtime::sleep(ROUND).await;
+            runtime::next_round(ROUND).await;
             self.round().await;
         }
     }
