@@ -34,7 +34,9 @@ impl Instant {
     #[must_use]
     pub fn until_round(self, period: Duration) -> Duration {
         let earliest = self.0 + period / 10;
-        let next = earliest.as_nanos().next_multiple_of(period.as_nanos().max(1));
+        let next = earliest
+            .as_nanos()
+            .next_multiple_of(period.as_nanos().max(1));
         Duration::from_nanos(u64::try_from(next - self.0.as_nanos()).unwrap_or(u64::MAX))
     }
 }

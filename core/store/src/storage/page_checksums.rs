@@ -6,18 +6,20 @@
 //! page is written, and checked when it is read, in the database file and in the write-ahead log.
 //! The idea is that of SQLite's [checksum VFS](https://www.sqlite.org/cksumvfs.html).
 //!
-//! A checksum does not say where a page belongs, or how old it is.
+//! In the database file the number of the page is added to its checksum, so a page at a wrong place
+//! is damaged. A checksum does not say how old a page is, so a lost write is not found.
 //!
-//! A checkpoint copies pages as they are, so a damaged page is found by the next read of it. If the
-//! checkpoint ended there, the file would have some new pages. SQLite's next recovery would cut the
-//! log at the damage and put older pages beside them, each with a valid checksum.
+//! A checkpoint does not check the pages that it copies, so a damaged page is found by the next
+//! read of it. If the checkpoint ended there, the file would have some new pages. SQLite's next
+//! recovery would cut the log at the damage and put older pages beside them, all of them valid.
 //!
 //! # Other programs
 //!
 //! SQLite computes the checksum of a frame of the write-ahead log before the page gets here. So the
 //! reserved bytes hold the words `c, -c, -c`, which add nothing to SQLite's two running sums. Every
-//! SQLite can therefore read these files, recover the log and run a checkpoint. A page that another
-//! program has changed counts as damaged.
+//! SQLite can therefore read these files, recover the log and run a checkpoint. Such a checkpoint
+//! adds no page numbers, so a checksum without one passes too. A page that another program has
+//! changed counts as damaged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -35,6 +37,15 @@ pub(super) enum DamagedPages {
     Refuse,
     /// The page is used as it is.
     Accept,
+}
+
+/// Where bytes are read or written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Place {
+    /// In the database file, at this offset.
+    Database(i64),
+    /// In the write-ahead log, where the offset does not tell the number of a page.
+    WriteAheadLog,
 }
 
 /// A page fails its checksum.
@@ -65,13 +76,14 @@ impl PageChecksums {
 
     /// Checks what was read, if it is a page. SQLite gets zeros in place of the checksum, so that
     /// damage there does not get into the sums of the write-ahead log.
-    pub(super) fn check(&self, bytes: &mut [u8]) -> Result<(), DamagedPage> {
-        if !self.is_page(bytes) {
+    pub(super) fn check(&self, bytes: &mut [u8], place: Place) -> Result<(), DamagedPage> {
+        if bytes.len() != self.page_bytes || self.is_in_checkpoint() {
             return Ok(());
         }
         // Without reserved bytes, a checksum would overwrite the content of each page.
         let has_no_room = bytes.starts_with(HEADER) && bytes[RESERVED_AT] != RESERVED_BYTES;
-        if has_no_room || (self.damaged == DamagedPages::Refuse && !is_intact(bytes)) {
+        let is_checked = self.damaged == DamagedPages::Refuse;
+        if has_no_room || (is_checked && !is_intact(bytes, self.number(place))) {
             return Err(DamagedPage);
         }
         bytes[self.page_bytes - usize::from(RESERVED_BYTES)..].fill(0);
@@ -79,37 +91,59 @@ impl PageChecksums {
     }
 
     /// The bytes to write. A page is copied to `buffer` and gets its checksum there.
-    pub(super) fn seal<'b>(&self, bytes: &'b [u8], buffer: &'b mut Vec<u8>) -> &'b [u8] {
-        if !self.is_page(bytes) {
+    pub(super) fn seal<'b>(
+        &self,
+        bytes: &'b [u8],
+        place: Place,
+        buffer: &'b mut Vec<u8>,
+    ) -> &'b [u8] {
+        if bytes.len() != self.page_bytes {
             return bytes;
         }
-        let (content, _) = split(bytes);
+        let (content, stored) = split(bytes);
+        let sum = match stored.first_chunk() {
+            // A new checksum would hide damage that the page has got in the write-ahead log.
+            Some(sum) if self.is_in_checkpoint() => u32::from_ne_bytes(*sum),
+            _ => crc32fast::hash(content),
+        };
         buffer.clear();
         buffer.extend_from_slice(content);
-        buffer.extend_from_slice(checksum(content).as_flattened());
+        buffer.extend_from_slice(words(sum, self.number(place)).as_flattened());
         buffer
     }
 
-    /// Whether these bytes are a page, and no checkpoint copies them.
-    fn is_page(&self, bytes: &[u8]) -> bool {
-        bytes.len() == self.page_bytes && !self.in_checkpoint.load(Ordering::Relaxed)
+    fn is_in_checkpoint(&self) -> bool {
+        self.in_checkpoint.load(Ordering::Relaxed)
+    }
+
+    /// The number of the page at `place`, counted from 1; zero if it is unknown.
+    fn number(&self, place: Place) -> u32 {
+        match place {
+            Place::Database(offset) => {
+                u32::try_from(offset / self.page_bytes as i64 + 1).unwrap_or_default()
+            }
+            Place::WriteAheadLog => 0,
+        }
     }
 }
 
 /// A page of zeros passes, because a file has such pages where it has grown and was not written.
 /// It is no part of any tree, and a value in it fails its own checksum.
-fn is_intact(page: &[u8]) -> bool {
+fn is_intact(page: &[u8], number: u32) -> bool {
     let (content, stored) = split(page);
-    stored == checksum(content).as_flattened() || page.iter().all(|byte| *byte == 0)
+    let sum = crc32fast::hash(content);
+    let has_number = |number| stored == words(sum, number).as_flattened();
+    has_number(number) || has_number(0) || page.iter().all(|byte| *byte == 0)
 }
 
 fn split(page: &[u8]) -> (&[u8], &[u8]) {
     page.split_at(page.len() - usize::from(RESERVED_BYTES))
 }
 
-/// CRC-32 and twice its negative. SQLite sums words in the byte order of the machine.
-fn checksum(content: &[u8]) -> [[u8; 4]; 3] {
-    let sum = crc32fast::hash(content);
+/// The CRC-32 `sum` plus the page `number`, and twice the negative of that. SQLite sums words in
+/// the byte order of the machine.
+fn words(sum: u32, number: u32) -> [[u8; 4]; 3] {
+    let sum = sum.wrapping_add(number);
     [sum, sum.wrapping_neg(), sum.wrapping_neg()].map(u32::to_ne_bytes)
 }
 
@@ -206,6 +240,23 @@ mod tests {
             written.flip("some.db", at);
         }
         written.check().unwrap();
+    }
+
+    #[test]
+    fn page_at_a_wrong_place_is_found() {
+        let written = Written::new(&CHECKED);
+        let longer = "INSERT INTO thing VALUES ('longer', randomblob(5000))";
+        written.writer.execute(longer, []).unwrap();
+        written.checkpoint();
+        let bytes = written.bytes("some.db");
+        let checksums = PageChecksums::new(512, DamagedPages::Refuse);
+        for (from, page) in (0..).zip(bytes.chunks(512)) {
+            for to in 0..10 {
+                let found = checksums.check(&mut page.to_vec(), Place::Database(to * 512));
+                assert_eq!(found.is_ok(), from == to, "from {from} to {to}");
+            }
+        }
+        assert!(bytes.len() > 10 * 512);
     }
 
     #[test]

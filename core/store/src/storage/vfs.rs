@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rusqlite::{Connection, ffi};
 
-use super::page_checksums::{DamagedPage, PageChecksums, RESERVED_BYTES};
+use super::page_checksums::{DamagedPage, PageChecksums, Place, RESERVED_BYTES};
 
 /// Makes the names of the entries in SQLite's list unique.
 static REGISTERED: AtomicU64 = AtomicU64::new(0);
@@ -54,6 +54,18 @@ struct Methods {
     checksums: Arc<PageChecksums>,
     /// Holds the page that is being written.
     buffer: Vec<u8>,
+    /// Whether this is the database file, and not its write-ahead log.
+    is_database: bool,
+}
+
+impl Methods {
+    fn place(&self, offset: i64) -> Place {
+        if self.is_database {
+            Place::Database(offset)
+        } else {
+            Place::WriteAheadLog
+        }
+    }
 }
 
 impl ChecksumVfs {
@@ -166,6 +178,7 @@ unsafe extern "C" fn open(
         other,
         checksums: Arc::clone(checksums),
         buffer: Vec::new(),
+        is_database: flags & ffi::SQLITE_OPEN_MAIN_DB != 0,
     });
     // SAFETY: rule 4. Only `close` frees the methods.
     unsafe { (*file).pMethods = Box::into_raw(methods).cast() };
@@ -208,7 +221,7 @@ unsafe extern "C" fn read(
         }
         (methods, code, slice::from_raw_parts_mut(out.cast(), length))
     };
-    match methods.checksums.check(bytes) {
+    match methods.checksums.check(bytes, methods.place(offset)) {
         Ok(()) => code,
         Err(DamagedPage) => ffi::SQLITE_IOERR_DATA,
     }
@@ -226,7 +239,8 @@ unsafe extern "C" fn write(
     // SAFETY: rules 1 and 2.
     let (methods, bytes) = unsafe { (methods(file), slice::from_raw_parts(data.cast(), length)) };
     let write = methods.other.xWrite.expect("every file writes");
-    let sealed = methods.checksums.seal(bytes, &mut methods.buffer);
+    let place = methods.place(offset);
+    let sealed = methods.checksums.seal(bytes, place, &mut methods.buffer);
     assert_eq!(sealed.len(), length, "a checksum replaces reserved bytes");
     // SAFETY: rule 1, and `sealed` has `size` bytes.
     unsafe { write(file, sealed.as_ptr().cast(), size, offset) }
