@@ -1,5 +1,6 @@
 //! The configuration of a node. The caller has checked the values already.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use super::clients::jwt::Jwt;
 pub use super::guards::compactor::Retention;
 use crate::etcd::ApiSettings;
-use crate::membership::Policy;
+use crate::membership::{Address, Policy};
 use crate::raft::config::Timing;
 use crate::tls::client_port::ClientTls;
 
@@ -27,6 +28,9 @@ pub struct NodeConfig {
     pub listen_peer: String,
     /// How the other nodes reach this one, the best first.
     pub advertise_peer: Vec<String>,
+    /// Set if the operator has named no peer address. The node then also listens at an address of
+    /// the network and advertises it, but only once it has a reason to.
+    pub find_address: Option<FindAddress>,
     /// Addresses of other members that are tried beside those in the member table. They help when
     /// all members have moved.
     pub find_members: Vec<String>,
@@ -58,6 +62,10 @@ pub struct NodeConfig {
     /// How long a stopping node waits for requests in progress.
     pub drain: Duration,
 }
+
+/// Finds the address by which the nodes at these addresses reach this machine. With an empty list
+/// it finds the address that an unknown machine most likely reaches.
+pub type FindAddress = fn(&[Address]) -> Option<IpAddr>;
 
 /// How the node authenticates clients of the etcd API.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use super::config::NodeConfig;
 use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
+use super::discovery::peer_port::PeerPort;
 use crate::ids::Identity;
 use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
@@ -19,6 +20,8 @@ pub(super) struct NodeContext {
     pub(super) replica: Arc<Replica>,
     pub(super) members: Arc<KnownMembers>,
     pub(super) leader: Arc<Leader>,
+    /// The source of this node's peer addresses. Those in `config` may be outdated.
+    pub(super) peer_port: Arc<PeerPort>,
 }
 
 impl NodeContext {

@@ -10,6 +10,7 @@ use super::context::NodeContext;
 use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
+use super::discovery::peer_port::PeerPort;
 use super::members::admission::{Admission, Invitation, InviteError};
 use super::members::certificates::Certificates;
 use super::members::client_certificates::ClientCertificates;
@@ -55,11 +56,12 @@ impl NodeHandle {
         record: NodeRecord,
         signers: Vec<Authority>,
         client_port: Option<Arc<ClientPort>>,
+        peer_port: Arc<PeerPort>,
     ) -> Self {
         let files = IdentityFiles::new(directory.shared_disk(), directory.path());
         let members = Arc::new(KnownMembers::new(Arc::clone(&replica), files.clone()));
         let record = Arc::new(RecordFile::new(directory, record));
-        let leader = Leader::new(replica.clone(), record.clone(), &config.advertise_peer);
+        let leader = Leader::new(replica.clone(), record.clone(), peer_port.clone());
         let leader = Arc::new(leader);
         let leases = Arc::new(LeaseKeeper::new(replica.clone(), leader.clone()));
         let role = RoleTransition::new(replica.clone(), record.clone(), members.clone());
@@ -71,6 +73,7 @@ impl NodeHandle {
             replica,
             members,
             leader,
+            peer_port,
         });
         let node = || Arc::clone(&context);
         let signing_key = Arc::new(SigningKey::new(node(), files.clone(), signers));
@@ -118,6 +121,12 @@ impl NodeHandle {
     #[must_use]
     pub fn config(&self) -> &NodeConfig {
         &self.context.config
+    }
+
+    /// The addresses at which the other members reach this node now.
+    #[must_use]
+    pub fn peer_addresses(&self) -> Vec<String> {
+        self.context.peer_port.addresses()
     }
 
     /// The node's data directory.

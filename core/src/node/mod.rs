@@ -70,6 +70,7 @@ use clients::pages_only::PagesOnly;
 use config::{ClientAccess, MetricsAddress, NodeConfig};
 use directory::first_start;
 use directory::identity::{self, StartingNode};
+use discovery::peer_port::PeerPort;
 use guards::quota_guard::QuotaGuard;
 use guards::raft_keeper::RaftKeeper;
 use members::access::{AccessControl, Services};
@@ -115,6 +116,11 @@ pub enum NodeError {
         #[source]
         error: io::Error,
     },
+    /// The node finds its address itself, and none leads to the other members.
+    #[error(
+        "this machine has no route to the other members: connect it to their network, or give --listen-peer HOST:PORT"
+    )]
+    NoAddress,
     /// The replica cannot be started.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -206,6 +212,8 @@ impl Node {
         };
         let origin = StartingNode::load(&directory, record, &config)?;
         let identity = origin.record.identity;
+        let (peer_port, network_listener) = PeerPort::new(&config);
+        peer_port.reopen(&origin.view, identity.node).await?;
         let addresses = AddressBook::new(&config.find_members);
         let view = SharedView::with_addresses(origin.view, addresses);
         let tls = NodeTls::new(origin.credentials, view.clone())?;
@@ -236,6 +244,7 @@ impl Node {
             origin.record,
             origin.signers,
             client_port,
+            Arc::new(peer_port),
         );
         let (replica, members) = (handle.replica(), &handle.context.members);
         members.observe_removed(None);
@@ -266,7 +275,7 @@ impl Node {
             keeper: None,
             _lock: lock,
         };
-        node.serve_peers(peer_listener);
+        node.serve_peers([peer_listener].into_iter().chain(network_listener));
         // The other voters usually respond at once, so the node is ready when this returns.
         let keeper = RaftKeeper {
             replica: Arc::clone(node.handle.replica()),
@@ -301,7 +310,7 @@ impl Node {
         &self.client_address
     }
 
-    /// Where the other nodes are served.
+    /// The configured listener for the other nodes. See also [`NodeHandle::peer_addresses`].
     #[must_use]
     pub fn peer_address(&self) -> &str {
         &self.peer_address
@@ -369,7 +378,7 @@ impl Node {
         })
     }
 
-    fn serve_peers(&mut self, listener: Box<dyn Listener>) {
+    fn serve_peers(&mut self, listeners: impl Iterator<Item = Box<dyn Listener>>) {
         let replica = self.handle.replica();
         let tls = replica.peers().tls().clone();
         let status = Arc::clone(&self.handle.status);
@@ -410,7 +419,10 @@ impl Node {
             drain_timeout: timing.election().1,
             http1: Http1::Refused,
         };
-        self.spawn_server(listener, Secure::Peers(tls), access, options);
+        for listener in listeners {
+            let secure = Secure::Peers(tls.clone());
+            self.spawn_server(listener, secure, access.clone(), options.clone());
+        }
     }
 
     fn serve_clients(

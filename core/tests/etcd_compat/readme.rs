@@ -262,7 +262,6 @@ impl Formed {
             if words[0] == "start" {
                 let client = formed.endpoints[0].clone();
                 words.extend(["--listen-client".to_owned(), client]);
-                words.extend(["--listen-peer".to_owned(), free_address()]);
             }
             if stays {
                 let node = formed

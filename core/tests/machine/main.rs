@@ -1,4 +1,4 @@
-//! The shipped binary on machines with full or damaged disks, and with names that move.
+//! The shipped binary on machines with full or damaged disks, and with addresses that move.
 //!
 //! Some of these tests mount files for one process alone, in a namespace. Where the system does not
 //! allow that, they are reported as ignored and not as passed. That is why they have their own test
@@ -13,6 +13,7 @@
     reason = "what is unwrapped outside of a test function is unwrapped for one"
 )]
 
+mod addresses;
 mod disk;
 mod names;
 #[path = "../ports/mod.rs"]
@@ -51,13 +52,22 @@ fn main() -> ExitCode {
         names::members_that_all_move_find_one_another_by_their_names,
     ]
     .map(|trial| trial.with_ignored_flag(!can_mount));
+    let can_connect = addresses::are_allowed();
+    let connecting = trials![
+        addresses::nodes_without_flags_open_their_port_when_asked_and_follow_a_new_address,
+    ]
+    .map(|trial| trial.with_ignored_flag(!can_connect));
     let others = trials![
         disk::a_damaged_database_is_refused_by_name_and_left_as_it_is,
         disk::damage_met_while_running_is_said_and_nothing_is_made_anew,
         disk::a_missing_state_is_refused_and_not_made_anew,
         disk::a_directory_that_cannot_be_written_is_named,
     ];
-    let trials = mounting.into_iter().chain(others).collect();
+    let trials = mounting
+        .into_iter()
+        .chain(connecting)
+        .chain(others)
+        .collect();
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 

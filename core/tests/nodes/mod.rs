@@ -22,6 +22,7 @@ pub(crate) fn config(data_dir: PathBuf, name: &str) -> NodeConfig {
         listen_metrics: Vec::new(),
         listen_peer: peer.clone(),
         advertise_peer: vec![peer],
+        find_address: None,
         find_members: vec![],
         advertise_client: vec![],
         failure_domain: String::new(),

@@ -225,6 +225,7 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         listen_metrics: Vec::new(),
         listen_peer: peer_address.clone(),
         advertise_peer: vec![peer_address],
+        find_address: None,
         find_members: vec![],
         advertise_client: vec![format!("http://{}:{CLIENT_PORT}", host.ip())],
         failure_domain: settings.failure_domain.clone(),

@@ -4,9 +4,9 @@ use crate::client::is_loopback;
 use crate::client_tls;
 use crate::exit::Failure;
 use crate::settings::{LogFormat, Settings};
-use crate::{auth_token, etcd_settings};
+use crate::{auth_token, etcd_settings, own_address};
 use quorate::membership::{Policy, may_be_claimed};
-use quorate::node::config::{ClientAccess, MetricsAddress, NodeConfig};
+use quorate::node::config::{ClientAccess, FindAddress, MetricsAddress, NodeConfig};
 use quorate::node::jwt::Jwt;
 use quorate::raft::config::{DEFAULT_HEARTBEAT, Timing};
 use quorate::runtime::tokio::socket_path;
@@ -18,7 +18,8 @@ use std::time::Duration;
 use tracing_subscriber::filter::Targets;
 
 const MIB: u64 = 1 << 20;
-const DEFAULT_DATA_DIR: &str = "quorate-data";
+/// The data directory if no setting names one.
+pub(crate) const DEFAULT_DATA_DIR: &str = "quorate-data";
 const DEFAULT_LISTEN_CLIENT: &str = "127.0.0.1:2379";
 const DEFAULT_LISTEN_PEER: &str = "127.0.0.1:2380";
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
@@ -70,6 +71,8 @@ impl Config {
         let failure_domain = errors.name("--failure-domain", failure_domain);
         let listen = |typed: Option<String>, usual: &str| typed.unwrap_or_else(|| usual.into());
         let listen_client = listen(settings.listen_client, DEFAULT_LISTEN_CLIENT);
+        let has_no_address = settings.listen_peer.is_none() && settings.advertise_peer.is_none();
+        let find_address = has_no_address.then_some::<FindAddress>(own_address::find);
         let listen_peer = listen(settings.listen_peer, DEFAULT_LISTEN_PEER);
         errors.require(
             listen_client != listen_peer,
@@ -153,6 +156,7 @@ impl Config {
             listen_metrics,
             listen_peer,
             advertise_peer,
+            find_address,
             find_members,
             advertise_client,
             failure_domain,
@@ -389,6 +393,15 @@ mod tests {
         assert_eq!(node.timing, Timing::default());
         assert_eq!(node.min_free_bytes, 64 << 20);
         assert_eq!(node.quota_bytes, Some(2 << 30));
+    }
+
+    #[test]
+    fn only_a_node_without_a_peer_address_finds_one() {
+        let finds = |config: Result<Config, String>| config.unwrap().node.find_address.is_some();
+        let typed = || "127.0.0.1:2380".to_owned();
+        assert!(finds(check(|_| ())));
+        assert!(!finds(check(|it| it.listen_peer = Some(typed()))));
+        assert!(!finds(check(|it| it.advertise_peer = Some(vec![typed()]))));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! * `config`: the validated settings, and `auth_token` and `client_tls`, some of them; `start`:
 //!   runs a node with them; `log`: the logger
 //! * `etcd_settings`: the settings with etcd's syntax; `etcd_flags`: advice for those that we lack
+//! * `own_address`: finds this machine's address; `next_steps`: what a node prints when it runs
 //! * `fd_limit`: the limit on open files, and how many connections fit into it
 //! * `file_modes`, `join_line`: keep files and join lines from other users of the machine
 //! * `admin`: the admin socket, and the commands that change the cluster
@@ -40,6 +41,8 @@ mod fd_limit;
 mod file_modes;
 mod join_line;
 mod log;
+mod next_steps;
+mod own_address;
 mod print;
 mod processes;
 mod recover;

@@ -30,7 +30,8 @@ pub(crate) struct Settings {
         value_name = "HOST:PORT|unix:PATH"
     )]
     pub(crate) listen_client: Option<String>,
-    /// Where the other nodes connect [default: 127.0.0.1:2380]
+    /// Where the other nodes connect [default: 127.0.0.1:2380; from add-node or join on, also port
+    /// 2380 at this machine's address in the network]
     #[arg(long, env = "QUORATE_LISTEN_PEER", value_name = "HOST:PORT")]
     pub(crate) listen_peer: Option<String>,
     /// How clients reach this node, the best address first, separated by commas [default: the

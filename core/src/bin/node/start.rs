@@ -4,9 +4,10 @@ use crate::admin::commands::{Role, span};
 use crate::config::Config;
 use crate::exit::{Context, Exit, Failure};
 use crate::join_line::LineSource;
-use crate::print::say;
-use crate::settings::Settings;
-use crate::{admin, fd_limit, file_modes, log};
+use crate::next_steps::NextSteps;
+use crate::print::{self, say};
+use crate::settings::{LogFormat, Settings};
+use crate::{admin, fd_limit, file_modes, log, own_address};
 use clap::Args;
 use quorate::join::driver::JoinError;
 use quorate::join::joiner::JoinFailure;
@@ -17,6 +18,7 @@ use quorate::proto::join::RoleWanted;
 use quorate::raft::stores::StartError;
 use quorate::storage::data_dir::{Beginning, DirectoryError};
 use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -48,6 +50,9 @@ The node creates its own key. It trusts only the cluster whose fingerprint is in
 proves that it holds the token without sending it. The cluster assigns the role: voter, standby \
 or spare. After the join the command keeps running as the node. Later, start the node with \
 `quorate start`. If a join fails, run the same line again on the same directory.
+
+Without --listen-peer the node listens on port 2380, at the address from which this machine \
+reaches the cluster.
 
 The line may also come from a file, a variable or standard input. A line that is given as an \
 argument stands in the list of processes only for a moment.";
@@ -123,8 +128,11 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
 /// `quorate join`
 pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
     let line = arguments.line.read()?;
-    let config = Config::check(arguments.file.complete(arguments.settings)?)?;
-    check_reach(&line.addresses, &config.node.advertise_peer)?;
+    let mut config = Config::check(arguments.file.complete(arguments.settings)?)?;
+    choose_address(&mut config.node, &line.addresses)?;
+    if !line.addresses.iter().all(own_address::is_here) {
+        check_reach(&line.addresses, &config.node.advertise_peer)?;
+    }
     let role = match arguments.role {
         Role::Any => RoleWanted::Any,
         Role::Spare => RoleWanted::Spare,
@@ -149,6 +157,23 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
         );
         Node::start(config, Beginning::Existing).await
     })
+}
+
+/// Gives a node without a configured peer address the one from which it reaches `members`. The join
+/// writes it into the member table, and the start opens it.
+fn choose_address(node: &mut NodeConfig, members: &[Address]) -> Result<(), Failure> {
+    let Some(find_address) = node.find_address.filter(|_| !are_local(members)) else {
+        return Ok(());
+    };
+    let ip = find_address(members).ok_or_else(|| refusal(&NodeError::NoAddress))?;
+    let address = node.listen_peer.parse::<SocketAddr>();
+    let mut address = address.context(Exit::Usage, "--listen-peer")?;
+    address.set_ip(ip);
+    // A node that joined and cannot listen would leave a member behind that never responds.
+    let advice = format!("cannot listen on {address} (--listen-peer chooses another address)");
+    drop(TcpListener::bind(address).context(Exit::InUse, advice)?);
+    node.advertise_peer = vec![address.to_string()];
+    Ok(())
 }
 
 /// Rejects loopback addresses when the members are on other machines. Each member that dials a
@@ -180,6 +205,7 @@ fn run<F>(mut config: Config, begin: F) -> Result<(), Failure>
 where
     F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
+    let is_read_by_people = config.log.format == LogFormat::Text;
     log::begin(config.log);
     let connections = &mut config.node.max_client_connections;
     *connections = fd_limit::room_for(*connections);
@@ -211,6 +237,9 @@ where
         admin::serve(&data_dir, node.handle())?;
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");
+        if is_read_by_people {
+            print::text(&NextSteps::of(&node, &name, &data_dir).text());
+        }
         let handle = node.handle();
         let (gone, failed) = tokio::select! {
             biased;
@@ -273,6 +302,7 @@ fn refusal(error: &NodeError) -> Failure {
         NodeError::Directory(DirectoryError::Left { .. }) => Exit::Left,
         NodeError::Listen { error, .. } if error.kind() == io::ErrorKind::AddrInUse => Exit::InUse,
         NodeError::Listen { .. } => Exit::Failed,
+        NodeError::NoAddress => Exit::Unreachable,
         NodeError::Start(StartError::Raft(_))
         | NodeError::Tls(_)
         | NodeError::Unasked

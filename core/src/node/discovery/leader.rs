@@ -8,6 +8,7 @@ use tonic::Status;
 
 use super::addresses;
 use super::leader_table::{Claim, LeaderTable, Local};
+use super::peer_port::PeerPort;
 use crate::ids::NodeId;
 use crate::node::directory::node_record::RecordFile;
 use crate::proto::join::membership_client::MembershipClient;
@@ -33,25 +34,21 @@ pub(crate) enum Decider {
 pub(crate) struct Leader {
     replica: Arc<Replica>,
     record: Arc<RecordFile>,
-    /// This node's id and its advertised peer addresses.
-    own: NodeAddresses,
+    peer_port: Arc<PeerPort>,
     table: Mutex<LeaderTable>,
     /// When the last round of probes for a stall ended. Held during a round, so callers share it.
     stall_probed: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Leader {
-    /// Creates the source for a node that others reach at `addresses`.
+    /// Creates the source for a node that others reach at `peer_port`.
     pub(crate) fn new(
         replica: Arc<Replica>,
         record: Arc<RecordFile>,
-        addresses: &[String],
+        peer_port: Arc<PeerPort>,
     ) -> Self {
         Self {
-            own: NodeAddresses {
-                node: replica.peers().identity().node.0,
-                peer_addresses: addresses.to_vec(),
-            },
+            peer_port,
             replica,
             record,
             table: Mutex::default(),
@@ -60,7 +57,15 @@ impl Leader {
     }
 
     fn me(&self) -> NodeId {
-        NodeId(self.own.node)
+        self.replica.peers().identity().node
+    }
+
+    /// This node's id and its advertised peer addresses.
+    fn own(&self) -> NodeAddresses {
+        NodeAddresses {
+            node: self.me().0,
+            peer_addresses: self.peer_port.addresses(),
+        }
     }
 
     fn table(&self) -> MutexGuard<'_, LeaderTable> {
@@ -140,7 +145,7 @@ impl Leader {
         let peers = self.replica.peers();
         let others = nodes.into_iter().filter(|node| *node != self.me());
         let probes = others.map(|from| async move {
-            let nodes = addresses::known(peers.shared_view(), &self.own);
+            let nodes = addresses::known(peers.shared_view(), &self.own());
             let request = with_timeout(ProbeRequest { nodes }, timeout);
             let response = peers.membership(from).probe(request).await;
             let response = response.ok()?.into_inner();
@@ -158,7 +163,7 @@ impl Leader {
         addresses::learn(shared, self.me(), from, &probe.nodes);
         let leader = self.replica.leader().or(shared.get().leader);
         ProbeResponse {
-            nodes: addresses::known(shared, &self.own),
+            nodes: addresses::known(shared, &self.own()),
             term: self.replica.term(),
             leader: leader.map_or(0, |leader| leader.0),
         }

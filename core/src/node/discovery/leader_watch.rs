@@ -74,7 +74,7 @@ pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
 /// it. Logs the beginning and the end of that condition.
 fn count_unreached(node: &NodeContext, rounds: u32, is_lost: bool) -> u32 {
     if is_lost && rounds == ROUNDS_UNREACHED - 1 {
-        let addresses = node.config.advertise_peer.join(" or ");
+        let addresses = node.peer_port.addresses().join(" or ");
         tracing::warn!(
             "the leader answers this node but does not reach it at {addresses}. Is \
              --advertise-peer right, and does a firewall let the other members in?"

@@ -100,6 +100,7 @@ impl AdminService {
             role,
             name: asked.name,
         };
+        let opened = self.node.changes.open_peer_port().await?;
         let (line, token) = self
             .node
             .admission
@@ -115,6 +116,7 @@ impl AdminService {
             uses: token.uses_left,
             alternatives: alternatives.collect(),
             addresses: line.addresses.iter().map(ToString::to_string).collect(),
+            opened: opened.map(|at| at.to_string()).unwrap_or_default(),
         })
     }
 

@@ -2,6 +2,7 @@
 //! any node may be asked.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ impl MemberChanges {
     pub(crate) fn description(&self, failure_domain: String, leaving: bool) -> Description {
         let config = &self.node.config;
         Description {
-            peer_addresses: config.advertise_peer.clone(),
+            peer_addresses: self.node.peer_port.addresses(),
             client_addresses: config.advertise_client.clone(),
             failure_domain,
             feature_level: crate::state::FEATURE_LEVEL,
@@ -85,6 +86,37 @@ impl MemberChanges {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = failure_domain;
         Ok(())
+    }
+
+    /// Opens the peer port to the network if this node is alone and finds its address itself, and
+    /// writes the address into the member table. Returns the address if this call opened it.
+    ///
+    /// # Errors
+    /// When the address cannot be listened on, or the cluster does not take the change.
+    pub(crate) async fn open_peer_port(&self) -> Result<Option<SocketAddr>, Status> {
+        let view = self.node.members.newest_view();
+        // If the node has other members and is still on loopback, so are they.
+        if self.node.config.find_address.is_none() || view.members.len() > 1 {
+            return Ok(None);
+        }
+        let opened = self.node.peer_port.open().await.map_err(|error| {
+            Status::failed_precondition(format!(
+                "{error}. Restart this node with --listen-peer HOST:PORT"
+            ))
+        })?;
+        let wanted = self.description(self.failure_domain(), false);
+        let mut rows = view.members.values();
+        if rows.all(|row| row.peer_addresses == wanted.peer_addresses) {
+            return Ok(opened);
+        }
+        // A node that has just started may not lead yet.
+        let deadline = runtime::now() + self.node.replica.timing().request_timeout();
+        loop {
+            match self.describe(wanted.clone()).await {
+                Err(_) if runtime::now() < deadline => runtime::sleep(LOOK_AGAIN).await,
+                outcome => return outcome.map(|()| opened),
+            }
+        }
     }
 
     /// Takes this node out of the cluster and returns when it is out. Leadership and role go to

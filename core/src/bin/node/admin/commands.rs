@@ -23,7 +23,10 @@ Print the line with which one more node joins the cluster.
 The line holds a token, every address of the cluster and the fingerprint of its certificate \
 authority. The first node that joins uses the token up. It expires after an hour. Use --uses and \
 --ttl to change both. A join that fails does not use the token up. Whoever has the line can \
-join, so treat it as a password.";
+join, so treat it as a password.
+
+A node that was started without --listen-peer opens port 2380 to the network now, at the address \
+of the machine's default route or of its only network.";
 
 /// The long help of `quorate remove-node`.
 pub(crate) const ABOUT_REMOVE: &str = "\
@@ -179,6 +182,12 @@ pub(crate) fn add_node(arguments: AddNodeArguments) -> Result<(), Failure> {
     match arguments.output {
         Output::Text => print::text(&invitation(&reply)),
         Output::Json => say!("{:#}", as_json(&reply)),
+    }
+    if !reply.opened.is_empty() {
+        eprintln!(
+            "This node now listens at {} for other nodes. If they cannot reach that address, restart it with --listen-peer HOST:PORT.",
+            reply.opened
+        );
     }
     if let Some(warning) = warning(&reply.addresses) {
         eprintln!("{warning}");
