@@ -5,7 +5,7 @@
 //! * `membership` the planner, `join` how a machine becomes a member
 //! * `metrics` what a node tells Prometheus
 //! * `cluster`, `recovery`, `restore` and `operator` whole nodes in this process
-//! * `processes` and `members` the program itself, as processes
+//! * `processes`, `members` and `fetch` the program itself, as processes
 //!
 //! `dialling`, `disk_images`, `nodes`, `ports`, `running` and `scripting` are what they share.
 #![allow(
@@ -18,6 +18,7 @@ mod cluster;
 mod dialling;
 mod disk_images;
 mod etcd;
+mod fetch;
 mod join;
 mod members;
 mod membership;

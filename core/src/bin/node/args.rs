@@ -2,7 +2,7 @@
 
 use crate::admin::{client_cert, commands, rotate_ca};
 use crate::exit::Failure;
-use crate::{bench, demo, etcd_flags, recover, restore, start, status};
+use crate::{bench, demo, etcd_flags, kubernetes_fetch, recover, restore, start, status};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -88,6 +88,9 @@ pub(crate) enum Command {
     /// Show the members of a cluster, who leads, and how many more may fail.
     #[command(long_about = status::ABOUT)]
     Status(status::Arguments),
+    /// Get the programs of Kubernetes.
+    #[command(subcommand)]
+    Kubernetes(kubernetes_fetch::KubernetesCommand),
     /// Start three nodes, kill one under load, and see that nothing is lost.
     #[command(long_about = demo::args::ABOUT)]
     Demo(demo::args::Arguments),

@@ -12,6 +12,7 @@
 //! * `recover`: continues with one survivor of a lost quorum
 //! * `restore`: makes a new cluster from a snapshot file
 //! * `status`: shows the state of a cluster
+//! * `kubernetes_fetch`: downloads the programs that `kubernetes_releases` lists
 //! * `demo` and `bench`: commands that run clusters of their own; `processes`: the nodes of these
 //! * `client`: how commands talk to nodes
 //! * `print`: standard output; `exit`: exit codes and messages
@@ -40,6 +41,8 @@ mod exit;
 mod fd_limit;
 mod file_modes;
 mod join_line;
+mod kubernetes_fetch;
+mod kubernetes_releases;
 mod log;
 mod next_steps;
 mod own_address;
@@ -84,6 +87,7 @@ fn main() -> ExitCode {
         Command::Leave(arguments) => admin::commands::leave(&arguments),
         Command::SetFailureDomain(arguments) => admin::commands::set_failure_domain(arguments),
         Command::Status(arguments) => status::run(&arguments),
+        Command::Kubernetes(command) => kubernetes_fetch::run(&command),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
     };

@@ -48,6 +48,8 @@ impl Beginning {
 
 /// A new file system has this directory at its root.
 const LOST_AND_FOUND: &str = "lost+found";
+/// The subdirectory with the programs of Kubernetes and their files. It may exist before the node.
+pub const KUBERNETES: &str = "kubernetes";
 
 /// A data directory.
 #[derive(Clone, Debug)]
@@ -128,7 +130,7 @@ impl Directory {
     /// The names in the directory, without those that say nothing about its content.
     pub(super) fn list(&self) -> Result<Vec<String>, DirectoryError> {
         let mut names = self.disk.list(&self.path).map_err(|error| self.io(error))?;
-        names.retain(|name| name != LOCK && name != LOST_AND_FOUND);
+        names.retain(|name| ![LOCK, LOST_AND_FOUND, KUBERNETES].contains(&name.as_str()));
         Ok(names)
     }
 
@@ -180,6 +182,15 @@ impl Directory {
                         cluster: record.identity.cluster,
                     }),
                     (Err(DirectoryError::Empty { .. }), Beginning::Bootstrap) => Ok(None),
+                    // The mount point of a missing volume would not have this subdirectory.
+                    (Err(DirectoryError::Empty { .. }), Beginning::Usual)
+                        if matches!(
+                            self.disk.find(&self.path.join(KUBERNETES)),
+                            Ok(Found::Directory | Found::EmptyDirectory)
+                        ) =>
+                    {
+                        Ok(None)
+                    }
                     (Err(DirectoryError::Unfinished { origin, .. }), _)
                         if Some(origin) == beginning.origin() =>
                     {

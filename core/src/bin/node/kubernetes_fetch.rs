@@ -1,0 +1,264 @@
+//! `quorate kubernetes fetch`: downloads the programs of a Kubernetes node from their makers.
+//!
+//! `curl` downloads and `tar` unpacks, so the node needs no list of public CAs and no knowledge of
+//! proxies. Nothing is unpacked before its sum is checked, and nothing is installed before every
+//! file has passed.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::{Args, Subcommand};
+use quorate::membership::Address;
+use quorate::storage::data_dir::KUBERNETES;
+use sha2::{Digest as _, Sha256};
+
+use crate::admin::commands::Target;
+use crate::exit::{Context, Exit, Failure};
+use crate::kubernetes_releases::{self, Download, KUBERNETES_VERSION, sum_of};
+use crate::print::say;
+
+/// The long help of `quorate kubernetes fetch`.
+const ABOUT: &str = "\
+Download the programs of a Kubernetes node from the releases of their makers.
+
+These are Kubernetes, containerd, runc, the CNI plugins and CoreDNS. Each file must have the \
+SHA-256 sum that its maker publishes beside it. That finds a damaged download, but not a server \
+that lies. Against that, give sums that you trust with --sums. The command prints the sums in the \
+same format, so the output on one machine can serve as --sums on the others.
+
+Nothing is installed unless every file passes. A running node uses the new programs after its next \
+start. The command needs curl and tar. It does not fetch nft, ip or the pause image.";
+
+/// `quorate kubernetes`
+#[derive(Debug, Subcommand)]
+pub(crate) enum KubernetesCommand {
+    /// Download the programs of a Kubernetes node, and check their sums.
+    #[command(long_about = ABOUT)]
+    Fetch(Arguments),
+}
+
+/// `quorate kubernetes fetch`
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The version of Kubernetes. The other programs have fixed versions.
+    #[arg(default_value = KUBERNETES_VERSION, value_parser = kubernetes_releases::version)]
+    version: String,
+    #[command(flatten)]
+    target: Target,
+    /// Where the programs go [default: kubernetes/bin in the data directory]
+    #[arg(long, env = "QUORATE_KUBERNETES_DIR", value_name = "DIR")]
+    kubernetes_dir: Option<PathBuf>,
+    /// Take the sums from this file, in the format of sha256sum, instead of the makers' servers.
+    #[arg(long, value_name = "FILE")]
+    sums: Option<PathBuf>,
+    /// Download from URL/HOST/PATH instead of the makers' `https://HOST/PATH`.
+    #[arg(long, value_name = "URL")]
+    mirror: Option<String>,
+}
+
+/// `quorate kubernetes`
+pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
+    let KubernetesCommand::Fetch(arguments) = command;
+    let architecture = kubernetes_releases::architecture()?;
+    let downloads = kubernetes_releases::downloads(&arguments.version, architecture);
+    let server = Server::new(arguments.mirror.as_deref(), arguments.sums.is_some())?;
+    let sums = match &arguments.sums {
+        Some(file) => given_sums(file, &downloads)?,
+        None => server.published_sums(&downloads)?,
+    };
+    let directory = create_directory(arguments)?;
+    let staging = Staging::create(&directory)?;
+    for (download, expected) in downloads.iter().zip(&sums) {
+        eprintln!("fetching {}", server.url(&download.location()));
+        let file = staging.0.join(&download.file);
+        let mut curl = server.curl(&download.location());
+        let fetched = output(curl.arg("--output").arg(&file));
+        fetched.context(Exit::Unreachable, &download.file)?;
+        let found = sha256(&file).context(Exit::Failed, file.display())?;
+        if found != *expected {
+            let name = &download.file;
+            return Err(Failure::new(
+                Exit::Failed,
+                format!("{name} has the sum {found} instead of {expected}: nothing was installed"),
+            ));
+        }
+        staging.unpack(download)?;
+    }
+    for program in downloads.iter().flat_map(|download| &download.programs) {
+        let path = directory.join(&program.installed);
+        install(&staging.0.join(&program.source), &path).context(Exit::Failed, path.display())?;
+    }
+    for (download, sum) in downloads.iter().zip(&sums) {
+        say!("{sum}  {}", download.file);
+    }
+    eprintln!("The programs are in {}.", directory.display());
+    Ok(())
+}
+
+/// The sum of each download, from the operator's file.
+fn given_sums(file: &Path, downloads: &[Download]) -> Result<Vec<String>, Failure> {
+    let text = fs::read_to_string(file).context(Exit::Usage, file.display())?;
+    let (mut sums, mut missing) = (Vec::new(), Vec::new());
+    for Download { file: name, .. } in downloads {
+        match sum_of(&text, name) {
+            Some(sum) => sums.push(sum),
+            None => missing.push(format!("{} has no sum for {name}", file.display())),
+        }
+    }
+    match missing.is_empty() {
+        true => Ok(sums),
+        false => Err(Failure::usage(&missing)),
+    }
+}
+
+/// Creates the directory of the programs. A data directory is private.
+fn create_directory(arguments: &Arguments) -> Result<PathBuf, Failure> {
+    let inner = Path::new(KUBERNETES).join("bin");
+    let (directory, mode) = match &arguments.kubernetes_dir {
+        Some(directory) => (directory.clone(), 0o755),
+        None => (arguments.target.data_dir.join(inner), 0o700),
+    };
+    let mut builder = DirBuilder::new();
+    let created = builder.recursive(true).mode(mode).create(&directory);
+    created.context(Exit::Failed, directory.display())?;
+    Ok(directory)
+}
+
+/// The makers' servers, or a mirror of them.
+struct Server {
+    /// Stands before the host in a URL.
+    prefix: String,
+    /// The protocols that curl may use, also after a redirect.
+    protocols: &'static str,
+}
+
+impl Server {
+    fn new(mirror: Option<&str>, has_sums: bool) -> Result<Self, Failure> {
+        let Some(mirror) = mirror else {
+            let (prefix, protocols) = ("https://".to_owned(), "=https");
+            return Ok(Self { prefix, protocols });
+        };
+        let protocols = match mirror.split_once("://") {
+            Some(("https", _)) => "=https",
+            Some(("http", rest)) if has_sums || is_local(rest) => "=http,https",
+            _ => {
+                let rule = "--mirror begins with https://, or with http:// if --sums is given";
+                return Err(Failure::new(Exit::Usage, rule));
+            }
+        };
+        let prefix = format!("{}/", mirror.trim_end_matches('/'));
+        Ok(Self { prefix, protocols })
+    }
+
+    fn url(&self, location: &str) -> String {
+        format!("{}{location}", self.prefix)
+    }
+
+    fn curl(&self, location: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args(["--fail", "--silent", "--show-error", "--location"])
+            .args(["--proto", self.protocols, "--proto-redir", self.protocols])
+            .args(["--connect-timeout", "30", "--speed-time", "60"])
+            .arg(self.url(location));
+        curl
+    }
+
+    /// The sum of each download, from the file that its maker publishes beside it.
+    fn published_sums(&self, downloads: &[Download]) -> Result<Vec<String>, Failure> {
+        let published = |download: &Download| -> Result<String, Failure> {
+            let location = download.sums_location();
+            let mut curl = self.curl(&location);
+            let text = output(curl.args(["--max-filesize", "65536"]));
+            let text = text.context(Exit::Unreachable, self.url(&location))?;
+            // Kubernetes publishes the bare sum.
+            let bare = || sum_of(&format!("{} -", text.trim()), "-");
+            sum_of(&text, &download.file).or_else(bare).ok_or_else(|| {
+                let (url, name) = (self.url(&location), &download.file);
+                Failure::new(Exit::Failed, format!("{url} has no sum for {name}"))
+            })
+        };
+        downloads.iter().map(published).collect()
+    }
+}
+
+/// Whether a URL without its scheme names a port of this machine.
+fn is_local(url: &str) -> bool {
+    let authority = url.split('/').next().unwrap_or_default();
+    Address::parse(authority).is_ok_and(|address| address.is_loopback())
+}
+
+/// A directory for downloads that is removed when it is dropped. It is on the file system of the
+/// programs, so a rename installs a file in one step, also over a program that runs.
+struct Staging(PathBuf);
+
+impl Staging {
+    fn create(programs: &Path) -> Result<Self, Failure> {
+        let path = programs.join(format!(".fetch-{}", std::process::id()));
+        let created = DirBuilder::new().mode(0o700).create(&path);
+        created.context(Exit::Failed, path.display())?;
+        Ok(Self(path))
+    }
+
+    /// Unpacks an archive, and checks that every program of the download is a plain file.
+    fn unpack(&self, download: &Download) -> Result<(), Failure> {
+        if download.is_archive() {
+            let mut tar = Command::new("tar");
+            tar.args(["--no-same-owner", "-xzf", download.file.as_str()]);
+            output(tar.current_dir(&self.0)).context(Exit::Failed, &download.file)?;
+        }
+        for program in &download.programs {
+            let found = fs::symlink_metadata(self.0.join(&program.source));
+            if !found.is_ok_and(|found| found.is_file()) {
+                let (name, source) = (&download.file, &program.source);
+                let message = format!("{name} has no file {source}: nothing was installed");
+                return Err(Failure::new(Exit::Failed, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        // Remains cost only space.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn install(from: &Path, to: &Path) -> io::Result<()> {
+    fs::set_permissions(from, Permissions::from_mode(0o755))?;
+    File::open(from)?.sync_all()?;
+    to.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::rename(from, to)
+}
+
+/// The SHA-256 sum of a file in lower-case hexadecimal digits.
+fn sha256(path: &Path) -> io::Result<String> {
+    let (mut file, mut hash, mut buffer) = (File::open(path)?, Sha256::new(), vec![0; 1 << 16]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => break,
+            length => hash.update(&buffer[..length]),
+        }
+    }
+    let digits: Vec<_> = hash
+        .finalize()
+        .iter()
+        .map(|it| format!("{it:02x}"))
+        .collect();
+    Ok(digits.concat())
+}
+
+/// Runs a tool. Returns its standard output, or what it says when it fails.
+fn output(command: &mut Command) -> Result<String, String> {
+    let tool = command.get_program().to_string_lossy().into_owned();
+    let done = command.stdin(Stdio::null()).output();
+    let done = done.map_err(|error| format!("cannot run {tool} (package {tool}): {error}"))?;
+    match done.status.success() {
+        true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
+        false => Err(String::from_utf8_lossy(&done.stderr).trim().to_owned()),
+    }
+}
