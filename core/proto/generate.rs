@@ -50,6 +50,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .skip_debug([
             "quorate.admin.v1.AddNodeReply",
             "quorate.join.v1.SignerHandOver",
+            "quorate.join.v1.KubernetesSecrets",
             "etcdserverpb.AuthenticateRequest",
             "etcdserverpb.AuthenticateResponse",
             "etcdserverpb.AuthUserAddRequest",

@@ -98,7 +98,7 @@ impl fmt::Debug for join::SignerHandOver {
     }
 }
 
-/// Shows messages without their password, its hash, or their token.
+/// Shows messages without their password, its hash, their token or their private keys.
 macro_rules! named_only {
     ($($message:ty: $field:ident,)+) => {
         $(impl fmt::Debug for $message {
@@ -116,6 +116,7 @@ named_only! {
     etcdserverpb::AuthenticateResponse: header,
     etcdserverpb::AuthUserAddRequest: name,
     etcdserverpb::AuthUserChangePasswordRequest: name,
+    join::KubernetesSecrets: public,
     store::UserAdd: name,
     store::PasswordChange: name,
     store::User: name,

@@ -36,6 +36,8 @@ pub struct MemberView {
     pub trusted: Vec<CertificateDer<'static>>,
     /// The CAs that sign, their rotation, and the revoked certificates of clients.
     pub keys: store::Keys,
+    /// The facts about Kubernetes. `None` in a cluster that is only a datastore.
+    pub kubernetes: Option<store::Kubernetes>,
 }
 
 /// The reason why a view cannot be used.
@@ -88,6 +90,7 @@ impl MemberView {
             tombstones: BTreeMap::new(),
             trusted,
             keys: store::Keys::default(),
+            kubernetes: None,
         }
     }
 
@@ -151,6 +154,7 @@ impl MemberView {
                 .map(|certificate| certificate.to_vec().into())
                 .collect(),
             keys: Some(self.keys.clone()),
+            kubernetes: self.kubernetes.clone(),
         }
     }
 
@@ -183,6 +187,7 @@ impl MemberView {
                 .map(|der| CertificateDer::from(der.to_vec()))
                 .collect(),
             keys: message.keys.unwrap_or_default(),
+            kubernetes: message.kubernetes,
         })
     }
 

@@ -255,8 +255,8 @@ fn the_schema_describes_every_field() {
     let value = serde_json::to_value(&status).unwrap();
     matches(&schema, &value, "status");
     let all = schema["properties"].as_object().unwrap().len();
-    // The schema has one more field: the reason that a node gives when it reaches no leader.
-    assert_eq!(value.as_object().unwrap().len() + 1, all);
+    // The schema has two more fields, which the command adds: `reason` and `kubernetes`.
+    assert_eq!(value.as_object().unwrap().len() + 2, all);
 }
 
 #[test]

@@ -188,6 +188,7 @@ pub(crate) fn view_of(
             false => trusted.collect(),
         },
         keys,
+        kubernetes: cluster.kubernetes,
         cluster: known.cluster,
     })
 }
@@ -198,4 +199,5 @@ fn same_members(one: &MemberView, other: &MemberView) -> bool {
         && one.tombstones == other.tombstones
         && one.trusted == other.trusted
         && one.keys == other.keys
+        && one.kubernetes == other.kubernetes
 }

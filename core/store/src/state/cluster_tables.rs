@@ -14,13 +14,15 @@ use super::checksum::{open_record, seal_record};
 use super::counters::Counters;
 use super::error::{Rejection, StateError};
 use super::keys;
+use super::kubernetes;
 use super::position::HIGHEST_JUMP;
 use super::response::SystemResponse;
 use super::snapshot_view::Records;
 use crate::proto::store::command::Body;
 use crate::proto::store::{
-    Cluster, ClusterInit, KeyChange, Keys, LogId, Member, MemberAdmit, MemberRemove, MemberUpdate,
-    Recovery, Role, RoleChange, Token, TokenAdd, TokenRevoke, Tombstone, TrustSet,
+    Cluster, ClusterInit, KeyChange, Keys, KubernetesChange, LogId, Member, MemberAdmit,
+    MemberRemove, MemberUpdate, Recovery, Role, RoleChange, Token, TokenAdd, TokenRevoke,
+    Tombstone, TrustSet,
 };
 use crate::runtime::planted;
 
@@ -52,6 +54,7 @@ pub(super) fn apply(
         Body::Recovery(command) => system.recover(command),
         Body::TrustSet(command) => system.trust(command),
         Body::KeyChange(command) => system.change_keys(command),
+        Body::KubernetesChange(command) => system.change_kubernetes(command),
         Body::Alarm(request) => {
             alarms::change(connection, request)?;
             Ok(SystemResponse::Done)
@@ -122,6 +125,7 @@ impl System<'_> {
             epoch: command.epoch,
             created_at_ms: command.at_ms,
             keys: keys::first(&command.trusted_cas, &command.client_ca, 0, vec![first.id]),
+            kubernetes: None,
         };
         self.tables.put_cluster(&identity)?;
         self.tables.put_member(&Member {
@@ -343,6 +347,17 @@ impl System<'_> {
         Ok(SystemResponse::Done)
     }
 
+    fn change_kubernetes(&self, command: &KubernetesChange) -> Result<SystemResponse, Failure> {
+        let (Some(mut known), Some(change)) = (cluster(self.connection)?, &command.change) else {
+            return Err(Rejection::Malformed("no change, or no cluster").into());
+        };
+        let facts = known.kubernetes.get_or_insert_default();
+        let changed = kubernetes::change(facts, change, &members(self.connection)?);
+        changed.map_err(Rejection::Malformed)?;
+        self.tables.put_cluster(&known)?;
+        Ok(SystemResponse::Done)
+    }
+
     /// The ids of all members.
     fn ids(&self) -> Result<Vec<u64>, StateError> {
         let members = members(self.connection)?;
@@ -373,6 +388,11 @@ impl System<'_> {
             [member.id.cast_signed()],
         )?;
         alarms::forget(self.connection, member.id)?;
+        let mut known = cluster(self.connection)?.unwrap_or_default();
+        if let Some(facts) = &mut known.kubernetes {
+            kubernetes::forget(facts, member);
+            self.tables.put_cluster(&known)?;
+        }
         self.tables.put_tombstone(&tombstone)
     }
 

@@ -10,7 +10,7 @@ use crate::proto::store::{Command, LogId, Target, command::Body};
 pub const FORMAT: u32 = 1;
 
 /// The newest kind of command that this version understands.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
 
 /// Puts a command into its envelope.
 #[must_use]
@@ -21,7 +21,11 @@ pub fn command(body: Body) -> Command {
         target == Target::Auth || matches!(body, Body::LeaseCheckpoint(_) | Body::Alarm(_));
     Command {
         format: FORMAT,
-        feature_level: if is_of_level_2 { 2 } else { 1 },
+        feature_level: match &body {
+            Body::KubernetesChange(_) => super::kubernetes::FEATURE_LEVEL,
+            _ if is_of_level_2 => 2,
+            _ => 1,
+        },
         target: target.into(),
         body: Some(body),
         caller: None,
@@ -114,6 +118,7 @@ pub(super) fn target(body: &Body) -> Target {
         | Body::Recovery(_)
         | Body::TrustSet(_)
         | Body::KeyChange(_)
+        | Body::KubernetesChange(_)
         | Body::Alarm(_) => Target::System,
         Body::AuthEnable(_)
         | Body::AuthDisable(_)

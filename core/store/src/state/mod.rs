@@ -17,6 +17,7 @@
 //! | `command` | the envelope of a command, and what happens to an unknown one |
 //! | `change`, `txn`, `lease`, `compact`, `cluster_tables` | the commands |
 //! | `auth`, `auth_tables`, `key_set` | users, roles and their rights; who may give a command; sets of keys |
+//! | `kubernetes`, `cidr` | the settings, keys and seats of Kubernetes; ranges of addresses |
 //! | `keys` | the CAs, their rotation, and the certificates of clients |
 //! | `cluster_time` | the time by which tokens expire |
 //! | `alarms` | what keeps the cluster from taking writes |
@@ -49,6 +50,7 @@ mod auth_tables;
 mod batch;
 mod change;
 mod checksum;
+mod cidr;
 mod cluster_tables;
 mod cluster_time;
 mod collected;
@@ -64,6 +66,7 @@ mod install_cache;
 mod key_set;
 mod keys;
 mod keyspace;
+pub mod kubernetes;
 mod lease;
 mod lease_clock;
 mod position;
@@ -86,6 +89,7 @@ pub use auth::{Auth, ROOT, Rights, SharedAuth};
 use batch::HeldTransaction;
 pub use batch::{Batch, Durability, RevisionEvents};
 pub use change::{LONGEST_RESPONSE, Listening};
+pub use cidr::Cidr;
 pub use cluster_tables::{cluster, member, members, token, tokens, tombstones, trusted};
 pub use cluster_time::cluster_time;
 pub use command::{FEATURE_LEVEL, FORMAT, check, command, decode, is_brief};

@@ -252,6 +252,7 @@ fn encoded() -> String {
             epoch: 2,
             created_at_ms: 5,
             keys: None,
+            kubernetes: None,
         }
         .encode_to_vec(),
     );
@@ -419,6 +420,7 @@ fn encoded() -> String {
             epoch: 2,
             created_at_ms: 5,
             keys: None,
+            kubernetes: None,
         }],
         members: vec![member()],
         tombstones: vec![tombstone()],
