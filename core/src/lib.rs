@@ -27,9 +27,11 @@
 //! | [`join`] | how a machine becomes a member |
 //! | [`raft`] | openraft, its log, and the state under it |
 //! | [`node`] | all of it together |
+//! | [`kubernetes`] | supervises the programs of Kubernetes beside a node |
 
 pub mod etcd;
 pub mod join;
+pub mod kubernetes;
 pub mod membership;
 pub mod node;
 pub mod paths;

@@ -431,6 +431,7 @@ fn a_join_that_reaches_no_member_makes_nothing() {
         token: Token::from_secret([7; 32]),
         cluster: ClusterId(7),
         pins: vec![KeyHash([7; 32])],
+        kubernetes: None,
     };
     let refusal = place.refusal(&["join", &line.encode(), "--timeout", "1s"]);
     assert_ne!(refusal.code, Some(0), "{refusal:?}");

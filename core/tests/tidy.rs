@@ -710,7 +710,7 @@ fn inherent_type(line: &str) -> Option<String> {
 }
 
 /// The rooms of the node, each of which imports only from those before it.
-const ROOMS: [&str; 18] = [
+const ROOMS: [&str; 19] = [
     "proto",
     "ids",
     "etcd_error",
@@ -729,6 +729,7 @@ const ROOMS: [&str; 18] = [
     "join",
     "raft",
     "node",
+    "kubernetes",
 ];
 
 /// Which room of the node a file belongs to; none for `lib.rs` and the binary.

@@ -11,6 +11,8 @@
 //! pattern: `fd00::1@7400`. Token and pins are base64url, the cluster's id is hexadecimal. The
 //! check digits come last, so that a truncated line can be told from an altered one. A truncated
 //! line lacks parts, or lacks check digits.
+//!
+//! In a cluster with Kubernetes the id ends in `+pods34` or `+api34`: see [`KubernetesHint`].
 
 use std::fmt;
 
@@ -22,6 +24,7 @@ use zeroize::Zeroizing;
 use super::token::Token;
 use crate::ids::ClusterId;
 use crate::membership::address::{Address, AddressError};
+use crate::proto::store::Kubernetes;
 use crate::tls::KeyHash;
 
 const PARTS: usize = 5;
@@ -40,6 +43,45 @@ pub struct JoinLine {
     pub cluster: ClusterId,
     /// SHA-256 of the public keys of the CAs.
     pub pins: Vec<KeyHash>,
+    /// Present if the cluster runs Kubernetes.
+    pub kubernetes: Option<KubernetesHint>,
+}
+
+/// What a machine has to know of a cluster's Kubernetes to check itself before it joins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KubernetesHint {
+    /// Whether members run pods.
+    pub has_pods: bool,
+    /// The minor version of the oldest API server. 0 if there is none yet.
+    pub api_minor: u32,
+}
+
+impl KubernetesHint {
+    /// The hint for a cluster.
+    #[must_use]
+    pub fn of(kubernetes: &Kubernetes) -> Self {
+        let seats = &kubernetes.seats;
+        let minors = seats.iter().map(|seat| seat.api_minor);
+        Self {
+            has_pods: seats.is_empty() || seats.iter().any(|seat| seat.kubelet_minor != 0),
+            api_minor: minors.filter(|minor| *minor != 0).min().unwrap_or(0),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, LineError> {
+        let with_pods = text.strip_prefix("pods");
+        let minor = with_pods.or_else(|| text.strip_prefix("api"));
+        let minor = minor.and_then(|minor| minor.parse().ok());
+        Ok(Self {
+            has_pods: with_pods.is_some(),
+            api_minor: minor.ok_or(LineError::Part("version of Kubernetes"))?,
+        })
+    }
+
+    fn suffix(self) -> String {
+        let kind = if self.has_pods { "pods" } else { "api" };
+        format!("+{kind}{}", self.api_minor)
+    }
 }
 
 /// The reason why a join line cannot be used.
@@ -92,6 +134,10 @@ impl JoinLine {
         let [addresses, token, cluster, pins] = parts[..PARTS - 1] else {
             return Err(LineError::NotALine(parts.len()));
         };
+        let (cluster, kubernetes) = match cluster.split_once('+') {
+            Some((cluster, hint)) => (cluster, Some(KubernetesHint::parse(hint)?)),
+            None => (cluster, None),
+        };
         let secret = Zeroizing::new(bytes(token).ok_or(LineError::Part("token"))?);
         Ok(Self {
             addresses: addresses
@@ -101,6 +147,7 @@ impl JoinLine {
             token: Token::from_secret(*secret),
             cluster: parse_cluster(cluster).ok_or(LineError::Part("cluster id"))?,
             pins: parse_pins(pins).ok_or(LineError::Part("pin"))?,
+            kubernetes,
         })
     }
 
@@ -111,10 +158,12 @@ impl JoinLine {
         let token = Zeroizing::new(BASE64.encode(self.token.secret()));
         let pins: Vec<String> = self.pins.iter().map(|pin| BASE64.encode(pin.0)).collect();
         let body = format!(
-            "{}/{}/{:016x}/{}",
+            "{}/{}/{:016x}{}/{}",
             addresses.join(","),
             *token,
             self.cluster.0,
+            self.kubernetes
+                .map_or_else(String::new, KubernetesHint::suffix),
             pins.join(",")
         );
         let check = check(&body);
@@ -207,6 +256,7 @@ mod tests {
             token: Token::from_secret([1; 32]),
             cluster: ClusterId(0xc1),
             pins: vec![KeyHash([2; 32])],
+            kubernetes: None,
         }
     }
 
@@ -215,6 +265,22 @@ mod tests {
             && one.token.secret() == other.token.secret()
             && one.cluster == other.cluster
             && one.pins == other.pins
+    }
+
+    #[test]
+    fn hint_for_kubernetes_comes_back() {
+        for has_pods in [false, true] {
+            let kubernetes = Some(KubernetesHint {
+                has_pods,
+                api_minor: 34,
+            });
+            let written = JoinLine {
+                kubernetes,
+                ..line()
+            }
+            .encode();
+            assert_eq!(JoinLine::parse(&written).unwrap().kubernetes, kubernetes);
+        }
     }
 
     #[test]
@@ -284,39 +350,40 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_line_comes_back(
-            hosts in vec(prop_oneof![
-                any::<[u8; 4]>().prop_map(|ip| std::net::Ipv4Addr::from(ip).to_string()),
-                any::<[u8; 16]>().prop_map(|ip| format!("[{}]", std::net::Ipv6Addr::from(ip))),
-                "[a-z][a-z0-9]{0,8}(\\.[a-z]{2,5})?",
-            ], 1..5),
-            port in 1..=u16::MAX,
-            secret: [u8; 32],
-            cluster in 1..=u64::MAX,
-            pins in vec(any::<[u8; 32]>(), 1..=2),
-        ) {
-            let line = JoinLine {
-                addresses: hosts.iter().map(|host| Address::parse(&format!("{host}:{port}")).unwrap()).collect(),
-                token: Token::from_secret(secret),
-                cluster: ClusterId(cluster),
-                pins: pins.into_iter().map(KeyHash).collect(),
-            };
-            let text = line.encode();
-            prop_assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:,@/_-".contains(&byte)), "{}", text);
-            prop_assert!(same(&line, &JoinLine::parse(&text).unwrap()));
-        }
+            #[test]
+            fn a_line_comes_back(
+                hosts in vec(prop_oneof![
+                    any::<[u8; 4]>().prop_map(|ip| std::net::Ipv4Addr::from(ip).to_string()),
+                    any::<[u8; 16]>().prop_map(|ip| format!("[{}]", std::net::Ipv6Addr::from(ip))),
+                    "[a-z][a-z0-9]{0,8}(\\.[a-z]{2,5})?",
+                ], 1..5),
+                port in 1..=u16::MAX,
+                secret: [u8; 32],
+                cluster in 1..=u64::MAX,
+                pins in vec(any::<[u8; 32]>(), 1..=2),
+            ) {
+                let line = JoinLine {
+                    addresses: hosts.iter().map(|host| Address::parse(&format!("{host}:{port}")).unwrap()).collect(),
+                    token: Token::from_secret(secret),
+                    cluster: ClusterId(cluster),
+                    pins: pins.into_iter().map(KeyHash).collect(),
+                kubernetes: None,
+    };
+                let text = line.encode();
+                prop_assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:,@/_-".contains(&byte)), "{}", text);
+                prop_assert!(same(&line, &JoinLine::parse(&text).unwrap()));
+            }
 
-        #[test]
-        fn one_wrong_character_is_noticed(position in 0..138_usize, replacement in "[a-zA-Z0-9]") {
-            let whole = line().encode();
-            let altered = format!("{}{replacement}{}", &whole[..position], &whole[position + 1..]);
-            prop_assert!(altered == whole || JoinLine::parse(&altered).is_err());
-        }
+            #[test]
+            fn one_wrong_character_is_noticed(position in 0..138_usize, replacement in "[a-zA-Z0-9]") {
+                let whole = line().encode();
+                let altered = format!("{}{replacement}{}", &whole[..position], &whole[position + 1..]);
+                prop_assert!(altered == whole || JoinLine::parse(&altered).is_err());
+            }
 
-        #[test]
-        fn nothing_that_is_typed_panics(text in "\\PC{0,200}") {
-            let _ = JoinLine::parse(&text);
+            #[test]
+            fn nothing_that_is_typed_panics(text in "\\PC{0,200}") {
+                let _ = JoinLine::parse(&text);
+            }
         }
-    }
 }

@@ -1,6 +1,6 @@
 //! The parts of a running node, each of which owns its own state.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use tonic::Status;
 
@@ -30,6 +30,7 @@ use crate::raft::replica::Replica;
 use crate::runtime::{BoxFuture, watch};
 use crate::storage::data_dir::{Directory, NodeRecord};
 use crate::tls::{Authority, ClientPort};
+use crate::transport::grpc::Service;
 
 /// The handle by which a process and its services use a running node.
 pub struct NodeHandle {
@@ -46,6 +47,8 @@ pub struct NodeHandle {
     pub(super) changes: Arc<MemberChanges>,
     pub(super) admission: Arc<Admission>,
     pub(super) clocks: Arc<MemberClocks>,
+    /// Serves the calls about Kubernetes, if this node runs it.
+    kubernetes: OnceLock<Weak<dyn Service>>,
 }
 
 impl NodeHandle {
@@ -102,6 +105,7 @@ impl NodeHandle {
             certificates,
             changes: Arc::new(MemberChanges::new(node(), status.clone())),
             admission: Arc::new(admission),
+            kubernetes: OnceLock::new(),
             leases,
             clocks,
             context,
@@ -109,6 +113,17 @@ impl NodeHandle {
             role,
             status,
         }
+    }
+
+    /// Passes the calls about Kubernetes to `service` from now on. A second call has no effect.
+    pub(crate) fn attach_kubernetes(&self, service: &Arc<dyn Service>) {
+        let _ = self.kubernetes.set(Arc::downgrade(service));
+    }
+
+    /// The service for the calls about Kubernetes.
+    pub(super) fn kubernetes(&self) -> Result<Arc<dyn Service>, Status> {
+        let service = self.kubernetes.get().and_then(Weak::upgrade);
+        service.ok_or_else(|| Status::unavailable("this node does not run Kubernetes"))
     }
 
     /// The ids of this node and its cluster.

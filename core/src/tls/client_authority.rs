@@ -63,6 +63,10 @@ impl ApiKey {
         self.0.subject_public_key_info()
     }
 
+    pub(super) fn pair(&self) -> &KeyPair {
+        &self.0
+    }
+
     /// Whether `certificate` is for this key.
     #[must_use]
     pub fn owns(&self, certificate: &CertificateDer<'_>) -> bool {

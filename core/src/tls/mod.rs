@@ -12,6 +12,7 @@
 //! | `authority.rs` | [`Authority`]: creates the CAs and issues the certificates of members |
 //! | `client_authority.rs` | [`ClientAuthority`]: the CA of the client port, with P-256 keys |
 //! | `client_port.rs` | [`ClientPort`]: handshakes with clients, by that CA or by the operator's files |
+//! | `kubernetes.rs` | the certificates of Kubernetes |
 //! | `request.rs` | certificate signing requests: creation and strict checks |
 //! | `validity.rs` | dates of certificates, and when to renew them |
 //! | `peer.rs` | authorization of a peer by the member view, as pure functions |
@@ -45,6 +46,7 @@ pub mod client_port;
 pub mod config;
 pub mod handshake;
 pub mod key;
+pub mod kubernetes;
 pub mod name;
 pub mod peer;
 pub mod pem;

@@ -18,6 +18,12 @@ pub fn certificate_to_pem(certificate: &CertificateDer<'_>) -> String {
     write(CERTIFICATE, certificate)
 }
 
+/// Writes a public key, which is a `SubjectPublicKeyInfo` in DER.
+#[must_use]
+pub fn public_key_to_pem(spki: &[u8]) -> String {
+    write("PUBLIC KEY", spki)
+}
+
 /// Reads all certificates of a text, in order. There is at least one.
 pub fn certificates_from_pem(text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let malformed = || TlsError::Malformed {

@@ -211,6 +211,7 @@ fn line(cluster: &Cluster) -> JoinLine {
         token: cluster.token.clone(),
         cluster: CLUSTER,
         pins: vec![cluster.pin],
+        kubernetes: None,
     }
 }
 

@@ -113,6 +113,7 @@ impl World {
             token: self.tokens[token].0.clone(),
             cluster,
             pins: vec![self.authority.key().public().hash()],
+            kubernetes: None,
         };
         let disk = self
             .machines

@@ -23,6 +23,7 @@ fn join(signer: &Authority, view: &MemberView, relay: impl FnOnce(&mut Admitted)
         token: Token::from_secret([1; 32]),
         cluster: CLUSTER,
         pins: vec![authority(1).key().public().hash()],
+        kubernetes: None,
     };
     let wish = Wish {
         name: "b".to_owned(),

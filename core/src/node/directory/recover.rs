@@ -33,6 +33,7 @@ use crate::join::clock_skew::{check_clock, compare_clock};
 use crate::join::driver::is_answered;
 use crate::join::identity_files::{IdentityFiles, IdentityParts};
 use crate::join::joiner::Membership;
+use crate::join::line::KubernetesHint;
 use crate::join::{JoinLine, Token, bootstrap};
 use crate::membership::{MemberView, SharedView, addresses};
 use crate::node::NodeError;
@@ -434,6 +435,7 @@ impl StoppedNode {
                 token,
                 cluster: identity.cluster,
                 pins: vec![authority.key().public().hash()],
+                kubernetes: self.view.kubernetes.as_ref().map(KubernetesHint::of),
             },
             expires,
             new_authority,

@@ -236,12 +236,15 @@ mod tests {
         SHOW,
         "/quorate.join.v1.Membership/HandOverSigner",
     ];
-    const WORKER_CALLS: [&str; 5] = [
+    const WORKER_CALLS: [&str; 8] = [
         REPORT,
         "/quorate.join.v1.Membership/Renew",
         "/quorate.join.v1.Membership/Status",
         "/quorate.join.v1.Membership/Describe",
         "/quorate.join.v1.Membership/Probe",
+        "/quorate.join.v1.Membership/Enroll",
+        "/quorate.join.v1.Membership/Certify",
+        "/quorate.join.v1.Membership/Programs",
     ];
 
     /// Node 2, admitted at index 3. Its certificate lets it vote from the index `votes` on.

@@ -18,11 +18,14 @@ use crate::proto::admin::{
 };
 use crate::proto::join::RoleWanted;
 use crate::proto::store::{AuthDisable, Token, command::Body};
+use crate::runtime;
 use crate::tls::handshake::Peer;
 use crate::transport::grpc::{Call, Served, Service, unknown_method};
 
 /// The most uses of a token. This is more nodes than a cluster has.
 const MOST_USES: u32 = 1_000;
+/// How long `add-node` waits for the first start of Kubernetes.
+const KUBERNETES_START: Duration = Duration::from_secs(10);
 
 /// Serves an operator.
 pub struct AdminService {
@@ -38,7 +41,7 @@ impl AdminService {
 }
 
 impl Service for AdminService {
-    fn call<'a>(&'a self, path: &'a str, _: &'a Peer, call: Call<'a>) -> Served<'a> {
+    fn call<'a>(&'a self, path: &'a str, peer: &'a Peer, call: Call<'a>) -> Served<'a> {
         Box::pin(async move {
             match path {
                 "/quorate.admin.v1.Admin/Status" => call.unary(|it| self.status(it)).await,
@@ -67,6 +70,12 @@ impl Service for AdminService {
                 "/quorate.admin.v1.Admin/RevokeToken" => {
                     call.unary(|it| self.revoke_token(it)).await
                 }
+                "/quorate.admin.v1.Admin/KubernetesStatus"
+                | "/quorate.admin.v1.Admin/Drain"
+                | "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
+                    let service = self.node.kubernetes()?;
+                    service.call(path, peer, call).await
+                }
                 _ => Err(unknown_method(path)),
             }
         })
@@ -89,6 +98,7 @@ impl AdminService {
         if asked.uses == 0 || asked.uses > MOST_USES {
             return Err(Status::invalid_argument("a token has 1 to 1000 uses"));
         }
+        self.wait_for_kubernetes().await?;
         let role = if asked.spare_only {
             RoleWanted::Spare
         } else {
@@ -118,6 +128,24 @@ impl AdminService {
             addresses: line.addresses.iter().map(ToString::to_string).collect(),
             opened: opened.map(|at| at.to_string()).unwrap_or_default(),
         })
+    }
+
+    /// Waits until the member view has a seat, if this node runs Kubernetes. An earlier join line
+    /// would not tell the joining machine what it has to run.
+    async fn wait_for_kubernetes(&self) -> Result<(), Status> {
+        let is_known = || {
+            let view = self.node.context.members.view();
+            view.kubernetes
+                .as_ref()
+                .is_some_and(|it| !it.seats.is_empty())
+        };
+        let known = runtime::timeout(KUBERNETES_START, async {
+            while self.node.kubernetes().is_ok() && !is_known() {
+                runtime::sleep(KUBERNETES_START / 100).await;
+            }
+        });
+        let late = |_| Status::unavailable("Kubernetes has not started yet: see `quorate status`");
+        known.await.map_err(late)
     }
 
     async fn list_tokens(&self, _: ListTokensRequest) -> Result<ListTokensReply, Status> {

@@ -10,6 +10,7 @@ use super::signing_key::SigningKey;
 use super::status_board::StatusBoard;
 use crate::join::clock_skew::Gap;
 use crate::join::inviter::{Leadership, Proposal};
+use crate::join::line::KubernetesHint;
 use crate::join::service::{Host, Known};
 use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_answer};
 use crate::membership::{Address, MemberView, addresses};
@@ -177,6 +178,7 @@ impl Admission {
             token,
             cluster: view.cluster,
             pins: pins.collect::<Result<_, _>>()?,
+            kubernetes: view.kubernetes.as_ref().map(KubernetesHint::of),
         })
     }
 }

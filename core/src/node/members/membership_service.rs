@@ -100,6 +100,13 @@ impl Service for MembershipService {
                 "/quorate.join.v1.Membership/HandOverSigner" => {
                     call.unary(|it| self.hand_over_signer(from, it)).await
                 }
+                "/quorate.join.v1.Membership/Enroll"
+                | "/quorate.join.v1.Membership/Certify"
+                | "/quorate.join.v1.Membership/ShareSecrets"
+                | "/quorate.join.v1.Membership/Programs" => {
+                    let service = self.node.kubernetes()?;
+                    service.call(path, peer, call).await
+                }
                 _ => Err(unknown_method(path)),
             }
         })

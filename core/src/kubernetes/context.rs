@@ -1,0 +1,192 @@
+//! What the tasks of a node's Kubernetes share.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddrV4;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::balancer::Servers;
+use super::credential::Credential;
+use super::host::{Host, Request};
+use super::local::Local;
+use super::purpose::Purpose;
+use super::secrets::Secrets;
+use crate::ids::NodeId;
+use crate::membership::MemberView;
+use crate::node::NodeHandle;
+use crate::proto::store::{Kubernetes, KubernetesKeys, KubernetesSettings, Member, Seat};
+use crate::runtime::{self, Access};
+use crate::state::kubernetes::Ranges;
+
+/// The timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// What a member view says about one member that has a seat.
+#[derive(Clone, Copy)]
+pub(super) struct Seated<'v> {
+    pub(super) view: &'v MemberView,
+    pub(super) settings: &'v KubernetesSettings,
+    pub(super) ranges: Ranges,
+    pub(super) keys: &'v KubernetesKeys,
+    pub(super) seats: &'v [Seat],
+    pub(super) row: &'v Member,
+    pub(super) seat: Seat,
+}
+
+impl<'v> Seated<'v> {
+    /// `None` until the cluster has keys and the member has a seat.
+    pub(super) fn of(view: &'v MemberView, node: NodeId) -> Option<Self> {
+        let Kubernetes {
+            settings,
+            keys,
+            seats,
+        } = view.kubernetes.as_ref()?;
+        let settings = settings.as_ref()?;
+        Some(Self {
+            view,
+            settings,
+            ranges: Ranges::of(settings).ok()?,
+            keys: keys.as_ref()?,
+            seats,
+            row: view.members.get(&node)?,
+            seat: *seats.iter().find(|seat| seat.node == node.0)?,
+        })
+    }
+}
+
+/// The address of a seat's API server, if it has one.
+pub(super) fn api_server(seat: &Seat) -> Option<SocketAddrV4> {
+    let port = u16::try_from(seat.api_port).ok()?;
+    (seat.api_minor != 0).then(|| SocketAddrV4::new(seat.address.into(), port))
+}
+
+/// The state of this member's Node object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum OwnNode {
+    /// No API server has responded.
+    #[default]
+    Unknown,
+    Missing,
+    NotReady,
+    Ready,
+}
+
+/// The keys that this node holds.
+#[derive(Clone, Default)]
+pub(super) struct Held {
+    pub(super) secrets: Option<Arc<Secrets>>,
+    pub(super) credentials: BTreeMap<Purpose, Credential>,
+}
+
+/// What the tasks have found out.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Replaced as a whole, so that a comparison of pointers shows a change.
+    pub(super) held: Arc<Held>,
+    pub(super) servers: Servers,
+    pub(super) own_node: OwnNode,
+    /// A line for each part that is not well.
+    pub(super) troubles: BTreeMap<&'static str, String>,
+}
+
+/// The node, the machine and the findings.
+pub(super) struct Context {
+    pub(super) node: Arc<NodeHandle>,
+    pub(super) host: Arc<dyn Host>,
+    pub(super) local: Local,
+    /// Held while the file of proposed secrets is in use.
+    pub(super) proposing: tokio::sync::Mutex<()>,
+    findings: Mutex<Findings>,
+}
+
+impl Context {
+    pub(super) fn new(node: Arc<NodeHandle>, host: Arc<dyn Host>, local: Local) -> Self {
+        Self {
+            node,
+            host,
+            local,
+            proposing: tokio::sync::Mutex::default(),
+            findings: Mutex::default(),
+        }
+    }
+
+    pub(super) fn me(&self) -> NodeId {
+        self.node.identity().node
+    }
+
+    pub(super) fn view(&self) -> Arc<MemberView> {
+        self.node.replica().peers().view()
+    }
+
+    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn held(&self) -> Arc<Held> {
+        Arc::clone(&self.findings().held)
+    }
+
+    /// Notes what is wrong with a part, or that nothing is. Returns whether that has changed.
+    pub(super) fn note(&self, part: &'static str, trouble: Option<String>) -> bool {
+        let mut findings = self.findings();
+        match trouble {
+            Some(new) => findings.troubles.insert(part, new.clone()) != Some(new),
+            None => findings.troubles.remove(part).is_some(),
+        }
+    }
+
+    /// Notes the outcome of a part's work, and logs an error that is new.
+    pub(super) fn report(&self, part: &'static str, outcome: &Result<(), String>) {
+        let is_new = self.note(part, outcome.clone().err());
+        if is_new && let Err(error) = outcome {
+            tracing::warn!(part, %error, "Kubernetes is not ready");
+        }
+    }
+
+    /// Whether a request succeeds in time.
+    pub(super) async fn probe(&self, request: Request) -> bool {
+        let response = runtime::timeout(PROBE_TIMEOUT, self.host.request(request)).await;
+        matches!(response, Ok(Ok((200, _))))
+    }
+
+    /// Reads a file of the directory. `None` if it does not exist.
+    pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+        let path = self.local.directory.join(name);
+        let read = runtime::disk().read(&path);
+        read.map_err(|error| format!("cannot read {}: {error}", path.display()))
+    }
+
+    /// Replaces a private file of the directory, unless it has this content.
+    pub(super) async fn write(&self, name: &str, content: Vec<u8>) -> Result<(), String> {
+        if self
+            .read(name)
+            .is_ok_and(|old| old.as_ref() == Some(&content))
+        {
+            return Ok(());
+        }
+        let (disk, path) = (runtime::disk(), self.local.directory.join(name));
+        let written = runtime::blocking(move || -> io::Result<()> {
+            if let Some(parent) = path.parent() {
+                disk.create_directory(parent)?;
+            }
+            disk.write(&path, &content, Access::Private)
+        });
+        let written = written.await;
+        written.map_err(|error| format!("cannot write {name}: {error}"))
+    }
+
+    /// Removes the files of a subdirectory that are not `wanted`. It is given `folder/name`.
+    pub(super) fn prune(&self, folder: &str, wanted: impl Fn(&str) -> bool) -> Result<(), String> {
+        let (disk, directory) = (runtime::disk(), &self.local.directory);
+        // The subdirectory does not exist before its first file.
+        for name in disk.list(&directory.join(folder)).unwrap_or_default() {
+            let name = format!("{folder}/{name}");
+            if !wanted(&name) {
+                let removed = disk.remove(&directory.join(&name));
+                removed.map_err(|error| format!("cannot remove {name}: {error}"))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,201 @@
+//! The half of a plan with the API server, the controllers and the scheduler.
+
+use std::net::SocketAddrV4;
+
+use serde_json::{Value, json};
+
+use super::context::api_server;
+use super::decide::Fact;
+use super::host::{API_NAME, Program, Request};
+use super::plan::{ADMIN_CONFIG, Draft, REMOTE_CONFIG};
+use super::purpose::{ADMINS, DNS_USER, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
+use crate::ids::NodeId;
+use crate::runtime::planted;
+use crate::tls::pem;
+
+/// Adds the three programs and the operator's files. `None` while a key is missing.
+pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
+    let own = api_server(&draft.me.seat)?;
+    add_api_server(draft, own)?;
+    add_controllers(draft, own)?;
+    let kubeconfig = draft.login(Purpose::Scheduler, own)?;
+    let arguments = vec![
+        format!("--kubeconfig={kubeconfig}"),
+        "--secure-port=0".to_owned(),
+    ];
+    draft.launch(Program::Scheduler, arguments, &[Fact::OwnApi], None);
+
+    let me = draft.me;
+    let admin = draft.kubeconfig(Purpose::Admin, &[("local", draft.local.balancer())])?;
+    draft.reloaded_file(ADMIN_CONFIG, admin);
+    let servers = me.seats.iter().filter_map(|seat| {
+        let row = me.view.members.get(&NodeId(seat.node))?;
+        Some((row.name.as_str(), api_server(seat)?))
+    });
+    let mut servers: Vec<_> = servers.collect();
+    servers.sort_by_key(|(name, _)| (*name != me.row.name, *name));
+    let remote = draft.kubeconfig(Purpose::Admin, &servers)?;
+    draft.reloaded_file(REMOTE_CONFIG, remote);
+    Some(())
+}
+
+fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
+    let (me, held) = (draft.me, draft.held);
+    let secrets = held.secrets.as_ref().filter(|held| held.are(me.keys))?;
+    let signing_key = pem::pkcs8_to_pem(&secrets.accounts.to_pkcs8());
+    let signing_key = draft.file("etc/accounts.key", signing_key.as_str().to_owned());
+    let public_key = pem::public_key_to_pem(&me.keys.accounts_key);
+    let public_key = draft.file("etc/accounts.pub", public_key);
+    let authority = draft.authority();
+    let proxy_authority = pem::certificate_to_pem(&me.keys.proxy_ca[..].into());
+    let proxy_authority = draft.file("etc/front-proxy-ca.crt", proxy_authority);
+    // All API servers renew at about the same time, so a renewal must restart none of them.
+    let serving = draft.reloaded_credential(Purpose::ApiServer)?;
+    let caller = draft.reloaded_credential(Purpose::KubeletCaller)?;
+    let proxy = draft.reloaded_credential(Purpose::FrontProxy)?;
+    let policy = draft.file("etc/policy.jsonl", policy());
+    let authorization = add_authorization(draft);
+    let mut arguments = vec![
+        format!("--etcd-servers={}", draft.local.store),
+        format!("--bind-address={}", own.ip()),
+        format!("--advertise-address={}", own.ip()),
+        format!("--secure-port={}", own.port()),
+        format!("--tls-cert-file={serving}"),
+        format!("--tls-private-key-file={serving}"),
+        format!("--client-ca-file={authority}"),
+        format!("--authorization-config={authorization}"),
+        format!("--authorization-policy-file={policy}"),
+        "--enable-admission-plugins=NodeRestriction".to_owned(),
+        "--allow-privileged".to_owned(),
+        format!("--service-cluster-ip-range={}", me.ranges.services),
+        format!("--service-account-issuer=https://{API_NAME}"),
+        format!("--service-account-key-file={public_key}"),
+        format!("--service-account-signing-key-file={signing_key}"),
+        format!("--kubelet-certificate-authority={authority}"),
+        format!("--kubelet-client-certificate={caller}"),
+        format!("--kubelet-client-key={caller}"),
+        "--kubelet-preferred-address-types=InternalIP".to_owned(),
+        format!("--requestheader-client-ca-file={proxy_authority}"),
+        format!("--requestheader-allowed-names={FRONT_PROXY}"),
+        "--requestheader-username-headers=X-Remote-User".to_owned(),
+        "--requestheader-group-headers=X-Remote-Group".to_owned(),
+        "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
+        format!("--proxy-client-cert-file={proxy}"),
+        format!("--proxy-client-key-file={proxy}"),
+    ];
+    if own.ip().is_loopback() {
+        // The Service `kubernetes` cannot have a loopback address.
+        arguments.push("--endpoint-reconciler-type=none".to_owned());
+    }
+    if !me.settings.upstream_timers {
+        arguments.push("--default-not-ready-toleration-seconds=10".to_owned());
+        arguments.push("--default-unreachable-toleration-seconds=10".to_owned());
+    }
+    // The whole of `/livez` fails while the store has no quorum, and a restart would not help.
+    let trusted = Some(me.keys.cluster_ca.clone());
+    let liveness = Request::get(own, trusted, "/livez?exclude=etcd");
+    draft.launch(
+        Program::ApiServer,
+        arguments,
+        &[Fact::Store],
+        Some(liveness),
+    );
+    Some(())
+}
+
+/// The leases of the leader election keep their defaults. Shorter ones gain little, and a busy
+/// machine loses them.
+fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
+    let me = draft.me;
+    let mut arguments = vec![
+        format!(
+            "--kubeconfig={}",
+            draft.login(Purpose::ControllerManager, own)?
+        ),
+        format!("--root-ca-file={}", draft.authority()),
+        "--secure-port=0".to_owned(),
+        "--use-service-account-credentials".to_owned(),
+    ];
+    if me.settings.foreign_network {
+        arguments.push("--allocate-node-cidrs".to_owned());
+        arguments.push(format!("--cluster-cidr={}", me.ranges.pods));
+    }
+    if !me.settings.upstream_timers {
+        arguments.push("--node-monitor-grace-period=16s".to_owned());
+        arguments.push("--node-monitor-period=2s".to_owned());
+    }
+    draft.launch(Program::ControllerManager, arguments, &[Fact::OwnApi], None);
+    Some(())
+}
+
+/// Kubernetes cannot revoke a certificate. So the first authorizer is a webhook that matches only
+/// removed members, has no server, and denies when it fails. The API server reloads this file.
+fn add_authorization(draft: &mut Draft<'_>) -> String {
+    let nowhere = json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "nowhere",
+        "clusters": [{"name": "nowhere", "cluster": {
+            "server": "https://127.0.0.1:1",
+            "certificate-authority": draft.path("etc/front-proxy-ca.crt"),
+        }}],
+        "users": [{"name": "nobody", "user": {}}],
+        "contexts": [{"name": "nowhere", "context": {"cluster": "nowhere", "user": "nobody"}}],
+    });
+    let nowhere = draft.file("etc/nowhere.conf", nowhere.to_string());
+    // No member has the id 0. With it the list is never empty.
+    let mut removed = vec![member_group(0)];
+    if !planted!("bug/kubernetes.removed-member-keeps-rights") {
+        let tombstones = draft.me.view.tombstones.keys();
+        removed.extend(tombstones.map(|node| member_group(node.0)));
+    }
+    let removed = Value::from(removed);
+    let is_removed = format!("has(request.groups) && request.groups.exists(g, g in {removed})");
+    let configuration = json!({
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "AuthorizationConfiguration",
+        "authorizers": [
+            {"type": "Webhook", "name": "removed", "webhook": {
+                "timeout": "1s",
+                "failurePolicy": "Deny",
+                "subjectAccessReviewVersion": "v1",
+                "matchConditionSubjectAccessReviewVersion": "v1",
+                "connectionInfo": {"type": "KubeConfigFile", "kubeConfigFile": nowhere},
+                "matchConditions": [{"expression": is_removed}],
+            }},
+            {"type": "Node", "name": "node"},
+            {"type": "RBAC", "name": "rbac"},
+            {"type": "ABAC", "name": "abac"},
+        ],
+    });
+    draft.reloaded_file("etc/authorization.json", format!("{configuration:#}\n"))
+}
+
+/// The rights of our own users. They are in a file, because only `system:masters` could create the
+/// first role binding. No change of RBAC locks the operator out.
+fn policy() -> String {
+    let read = |group: &str, resource: &str| {
+        json!({
+            "user": DNS_USER,
+            "readonly": true,
+            "namespace": "*",
+            "apiGroup": group,
+            "resource": resource,
+        })
+    };
+    let rules = [
+        json!({"group": ADMINS, "namespace": "*", "apiGroup": "*", "resource": "*"}),
+        json!({"group": ADMINS, "nonResourcePath": "*"}),
+        json!({"user": KUBELET_CALLER, "namespace": "*", "apiGroup": "", "resource": "nodes"}),
+        read("", "services"),
+        read("", "namespaces"),
+        read("discovery.k8s.io", "endpointslices"),
+    ];
+    let mut lines = String::new();
+    for rule in rules {
+        let version = "abac.authorization.kubernetes.io/v1beta1";
+        lines += &json!({"apiVersion": version, "kind": "Policy", "spec": rule}).to_string();
+        lines.push('\n');
+    }
+    lines
+}

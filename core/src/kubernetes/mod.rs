@@ -1,0 +1,112 @@
+//! Runs the unmodified programs of Kubernetes beside a node.
+//!
+//! A *worker* is a spare-only member. Every other member is a *control plane*, whatever its role in
+//! Raft. The replicated state has the settings, the public keys, and each member's *seat*: its
+//! address, its versions and its pod subnet. All else follows from the member view, which is on
+//! disk, so a cold start needs no API server.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `host.rs` | [`Host`]: processes, HTTP requests and network settings of a machine |
+//! | `local.rs` | [`Local`]: the settings of one node |
+//! | `context.rs` | what the tasks share |
+//! | `purpose.rs` | who gets which certificate |
+//! | `secrets.rs` | the private keys that control planes share |
+//! | `credential.rs` | a program's key and certificate |
+//! | `provision.rs` | a task that obtains the seat, the secrets and the credentials |
+//! | `plan.rs` | files and command lines, as a pure function |
+//! | `control_plane.rs`, `pods.rs` | the two halves of a plan |
+//! | `decide.rs` | when to start and stop a program, as a pure function |
+//! | `supervisor.rs` | a task that carries out the plan |
+//! | `balancer.rs` | passes connections on to an API server that is ready |
+//! | `nodes.rs` | watches, drains and deletes Node objects |
+//! | `service.rs` | the calls of members and of the operator |
+//! | `status.rs` | the lines of `quorate status` |
+
+mod balancer;
+mod context;
+mod control_plane;
+mod credential;
+mod decide;
+pub mod host;
+mod local;
+mod nodes;
+mod plan;
+mod pods;
+mod provision;
+mod purpose;
+mod secrets;
+mod service;
+mod status;
+mod supervisor;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+pub use host::Host;
+pub use local::{Local, Pods};
+pub use plan::{ADMIN_CONFIG, REMOTE_CONFIG};
+pub use pods::{DNS_ADDRESS, HEALTH_PORT, KUBELET_PORT, RUNTIME_SOCKET};
+pub use supervisor::Ending;
+
+use crate::node::NodeHandle;
+use crate::runtime::{self, BoxFuture, Listener, Task};
+use crate::transport::grpc::Service;
+use context::Context;
+use service::KubernetesService;
+use supervisor::Supervisor;
+
+/// The Kubernetes of one node. No failure in it ends the node.
+pub struct Kubernetes {
+    tasks: Vec<Task<()>>,
+    supervisor: Task<()>,
+    end: oneshot::Sender<Ending>,
+    /// The node has only a weak reference.
+    _service: Arc<dyn Service>,
+}
+
+impl Kubernetes {
+    /// Starts the tasks, and returns at once. `balancer` listens at [`Local::balancer`]. A
+    /// simulation has none, because its programs open no connections.
+    #[must_use]
+    pub fn start(
+        node: Arc<NodeHandle>,
+        host: Arc<dyn Host>,
+        local: Local,
+        balancer: Option<Box<dyn Listener>>,
+    ) -> Self {
+        let context = Arc::new(Context::new(node, host, local));
+        let shared = || Arc::clone(&context);
+        let service: Arc<dyn Service> = Arc::new(KubernetesService::new(shared()));
+        context.node.attach_kubernetes(&service);
+        let mut tasks = vec![
+            runtime::spawn(provision::run(shared())),
+            runtime::spawn(balancer::probe(shared())),
+            runtime::spawn(nodes::run(shared())),
+        ];
+        let serve = |listener| runtime::spawn(balancer::serve(shared(), listener));
+        tasks.extend(balancer.map(serve));
+        let (end, ended) = oneshot::channel();
+        Self {
+            tasks,
+            supervisor: runtime::spawn(Supervisor::new(shared()).run(ended)),
+            end,
+            _service: service,
+        }
+    }
+
+    /// Stops the programs. Call this before the node stops, because the API server needs it.
+    pub fn stop(self, ending: Ending) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            for task in &self.tasks {
+                task.abort();
+            }
+            // A supervisor that has panicked has dropped its processes, which kills them.
+            let _ = self.end.send(ending);
+            let _ = self.supervisor.await;
+        })
+    }
+}

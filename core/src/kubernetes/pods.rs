@@ -1,0 +1,195 @@
+//! The half of a plan with containerd, the kubelet, kube-proxy, DNS and the pod network.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use serde_json::{Value, json};
+
+use super::decide::Fact;
+use super::host::{Network, Program, Request};
+use super::local::Pods;
+use super::nodes::MEMBER_LABEL;
+use super::plan::Draft;
+use super::purpose::Purpose;
+
+/// The address of the DNS server on every machine. So no name depends on another machine.
+pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 20, 10);
+/// The socket of the node's own containerd.
+pub const RUNTIME_SOCKET: &str = "/run/quorate-containerd/containerd.sock";
+/// The port at which a kubelet serves the API servers.
+pub const KUBELET_PORT: u16 = 10250;
+/// The loopback port of a kubelet's health page.
+pub const HEALTH_PORT: u16 = 10248;
+
+/// Adds the four programs and the network. `None` while a certificate is missing.
+pub(super) fn add(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
+    add_network(draft);
+    add_containerd(draft, machine);
+    add_kubelet(draft, machine)?;
+    let (me, balancer) = (draft.me, draft.local.balancer());
+    let mut arguments = vec![
+        format!("--kubeconfig={}", draft.login(Purpose::Proxy, balancer)?),
+        format!("--hostname-override={}", me.row.name),
+        format!("--cluster-cidr={}", me.ranges.pods),
+        "--proxy-mode=nftables".to_owned(),
+        // The size of the table is a setting of the whole machine, and stays the operator's.
+        "--conntrack-max-per-core=0".to_owned(),
+    ];
+    if machine.is_confined {
+        arguments.push("--oom-score-adj=0".to_owned());
+    }
+    draft.launch(Program::Proxy, arguments, &[Fact::Registered], None);
+    add_dns(draft, machine)
+}
+
+fn add_network(draft: &mut Draft<'_>) {
+    let me = draft.me;
+    let (pod_range, is_ours) = (me.ranges.pods, !me.settings.foreign_network);
+    let others = me.seats.iter().filter(|seat| seat.node != me.seat.node);
+    let routes = others.filter_map(|seat| {
+        let address = Ipv4Addr::from(seat.address);
+        let is_routed = is_ours && seat.kubelet_minor != 0 && !address.is_loopback();
+        Some((
+            pod_range.subnet(seat.subnet).filter(|_| is_routed)?,
+            address,
+        ))
+    });
+    let own = pod_range.subnet(me.seat.subnet).filter(|_| is_ours);
+    draft.plan.network = Some(Network {
+        pod_range,
+        own,
+        routes: routes.collect(),
+    });
+    if let Some(own) = own {
+        // The leases are in `/run`, because no pod survives a reboot.
+        let ipam = json!({
+            "type": "host-local",
+            "subnet": own.to_string(),
+            "dataDir": "/run/quorate-cni",
+        });
+        let list = json!({"cniVersion": "1.0.0", "name": "pods", "plugins": [
+            {
+                "type": "bridge",
+                "bridge": "cni0",
+                "isDefaultGateway": true,
+                "hairpinMode": true,
+                "ipam": ipam,
+            },
+            {"type": "portmap", "capabilities": {"portMappings": true}},
+        ]});
+        draft.reloaded_file("net.d/10-pods.conflist", format!("{list:#}\n"));
+    }
+}
+
+fn add_containerd(draft: &mut Draft<'_>, machine: &Pods) {
+    // JSON and TOML quote strings alike.
+    let (plugins, lists) = match draft.me.settings.foreign_network {
+        true => (json!("/opt/cni/bin"), json!("/etc/cni/net.d")),
+        false => (
+            Value::from(machine.plugins.display().to_string()),
+            Value::from(draft.path("net.d")),
+        ),
+    };
+    let root = Value::from(draft.path("containerd"));
+    let pause = Value::from(machine.pause_image.as_str());
+    let (confined, systemd) = (machine.is_confined, machine.has_systemd);
+    let configuration = format!(
+        r#"version = 2
+root = {root}
+state = "/run/quorate-containerd/state"
+[grpc]
+address = "{RUNTIME_SOCKET}"
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = {pause}
+restrict_oom_score_adj = {confined}
+disable_apparmor = {confined}
+[plugins."io.containerd.grpc.v1.cri".cni]
+bin_dir = {plugins}
+conf_dir = {lists}
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+SystemdCgroup = {systemd}
+"#
+    );
+    let file = draft.file("etc/containerd.toml", configuration);
+    draft.launch(
+        Program::Containerd,
+        vec![format!("--config={file}")],
+        &[],
+        None,
+    );
+}
+
+fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
+    let (me, balancer) = (draft.me, draft.local.balancer());
+    // The kubelet shows a reloaded certificate only to clients that send a name. The API server
+    // sends none, so a renewal restarts the kubelet. Pods keep running.
+    let serving = draft.credential(Purpose::KubeletServer)?;
+    let serving = serving.certificate_pem() + &serving.key_pem();
+    let serving = draft.file("etc/kubelet-server.pem", serving);
+    let authority = draft.authority();
+    let driver = if machine.has_systemd {
+        "systemd"
+    } else {
+        "cgroupfs"
+    };
+    let mut configuration = json!({
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "kind": "KubeletConfiguration",
+        "containerRuntimeEndpoint": format!("unix://{RUNTIME_SOCKET}"),
+        "cgroupDriver": driver,
+        "failCgroupV1": false,
+        "failSwapOn": false,
+        "makeIPTablesUtilChains": false,
+        "tlsCertFile": serving,
+        "tlsPrivateKeyFile": serving,
+        "authentication": {"x509": {"clientCAFile": authority}},
+        "clusterDNS": [DNS_ADDRESS.to_string()],
+        "clusterDomain": "cluster.local",
+        "resolvConf": machine.resolver.as_deref().unwrap_or_default(),
+    });
+    if machine.is_confined {
+        configuration["oomScoreAdj"] = json!(0);
+    }
+    if !me.settings.upstream_timers {
+        configuration["nodeLeaseDurationSeconds"] = json!(16);
+        configuration["nodeStatusUpdateFrequency"] = json!("4s");
+        configuration["nodeStatusReportFrequency"] = json!("5m");
+    }
+    let configuration = draft.file("etc/kubelet.json", format!("{configuration:#}\n"));
+    let arguments = vec![
+        format!("--config={configuration}"),
+        format!("--kubeconfig={}", draft.login(Purpose::Kubelet, balancer)?),
+        format!("--hostname-override={}", me.row.name),
+        format!("--node-ip={}", Ipv4Addr::from(me.seat.address)),
+        format!("--node-labels={MEMBER_LABEL}={:016x}", me.row.id),
+    ];
+    let health = SocketAddrV4::new(Ipv4Addr::LOCALHOST, HEALTH_PORT);
+    let liveness = Request::get(health, None, "/healthz");
+    let needs = &[Fact::Runtime, Fact::AnyApi];
+    draft.launch(Program::Kubelet, arguments, needs, Some(liveness));
+    Some(())
+}
+
+fn add_dns(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
+    let balancer = draft.local.balancer();
+    let kubeconfig = draft.login(Purpose::Dns, balancer)?;
+    let resolver = machine.resolver.as_ref();
+    let forward = resolver.map_or_else(String::new, |file| format!("    forward . {file}\n"));
+    let configuration = format!(
+        r#". {{
+    bind {DNS_ADDRESS}
+    errors
+    kubernetes cluster.local in-addr.arpa {{
+        kubeconfig "{kubeconfig}" local
+        pods insecure
+        fallthrough in-addr.arpa
+    }}
+{forward}}}
+"#
+    );
+    let file = draft.file("etc/Corefile", configuration);
+    let needs = &[Fact::Network, Fact::AnyApi];
+    draft.launch(Program::Dns, vec![format!("-conf={file}")], needs, None);
+    Some(())
+}

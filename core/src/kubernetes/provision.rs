@@ -1,0 +1,320 @@
+//! Obtains what the programs need: the cluster's settings, this member's seat, the shared secrets,
+//! and the certificates. Each step may be repeated, and does nothing when its result is there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::context::{Context, Held, Seated};
+use super::credential::Credential;
+use super::purpose::Purpose;
+use super::secrets::Secrets;
+use crate::ids::NodeId;
+use crate::membership::MemberView;
+use crate::proto::join::{CertifyRequest, KubernetesSecrets, KubernetesSecretsRequest};
+use crate::proto::store::command::Body;
+use crate::proto::store::kubernetes_change::Change;
+use crate::proto::store::{KubernetesChange, KubernetesKeys, Member, Seat};
+use crate::raft::peers::with_timeout;
+use crate::runtime;
+use crate::state::Response;
+use crate::state::kubernetes::grant;
+use crate::tls::ApiKey;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The secrets that the state names.
+const SECRETS: &str = "pki/secrets";
+
+/// The file of the secrets that this node has proposed. A proposal without a response may still
+/// commit, so they are on disk first, and are proposed again until their generation is decided.
+/// The name has the cluster's id, so that a new cluster in this directory gets new keys.
+fn proposed(context: &Context) -> String {
+    format!(
+        "{SECRETS}.proposed.{:016x}",
+        context.node.identity().cluster.0
+    )
+}
+
+pub(super) async fn run(context: Arc<Context>) {
+    loop {
+        let before = context.view();
+        let outcome = provide(&context).await;
+        context.report("setup", &outcome);
+        // A step that has changed the state allows the next one at once.
+        if outcome.is_err() || before.kubernetes == context.view().kubernetes {
+            runtime::sleep(INTERVAL).await;
+        }
+    }
+}
+
+async fn provide(context: &Context) -> Result<(), String> {
+    let view = context.view();
+    let row = view.members.get(&context.me());
+    let row = row.ok_or("this node is not in the member table")?;
+    let Some(kubernetes) = &view.kubernetes else {
+        let settings = context.local.enable.clone();
+        let settings = settings.ok_or("the cluster has no Kubernetes")?;
+        return propose(context, Change::Enable(settings)).await;
+    };
+    let asked = context.local.seat(row);
+    if !has_seat(&view, asked) {
+        grant(kubernetes, row, asked)?;
+        return enroll(context, &view, asked).await;
+    }
+    if row.spare_only {
+        // The directory may have been a control plane's before.
+        context.prune("pki", |name| name.ends_with(".pem"))?;
+    } else {
+        let Some(keys) = &kubernetes.keys else {
+            return replace_keys(context, 1).await;
+        };
+        obtain_secrets(context, &view, keys).await?;
+    }
+    let me = Seated::of(&view, context.me()).ok_or("no control plane has created the keys yet")?;
+    obtain_credentials(context, &me).await
+}
+
+/// Whether the state has granted this seat, with any subnet.
+pub(super) fn has_seat(view: &MemberView, asked: Seat) -> bool {
+    let mut seats = view.kubernetes.iter().flat_map(|it| &it.seats);
+    seats.any(|seat| Seat { subnet: 0, ..*seat } == asked)
+}
+
+/// Proposes a change, and updates the member view.
+pub(super) async fn propose(context: &Context, change: Change) -> Result<(), String> {
+    let change = Some(change);
+    let command = Body::KubernetesChange(KubernetesChange { change });
+    match context.node.replica().command(command).await {
+        Ok(Response::Rejected(rejection)) => Err(rejection.to_string()),
+        Ok(_) => {
+            drop(context.node.newest_view());
+            Ok(())
+        }
+        Err(error) => Err(format!("the store takes no change: {error}")),
+    }
+}
+
+/// The other members that are not workers, the leader first.
+fn control_planes(context: &Context, view: &MemberView) -> Vec<NodeId> {
+    let is_other = |row: &&Member| !row.spare_only && row.id != context.me().0;
+    let rows = view.members.values().filter(is_other);
+    let mut nodes: Vec<_> = rows.map(|row| NodeId(row.id)).collect();
+    let leader = context.node.leader();
+    nodes.sort_by_key(|node| Some(*node) != leader);
+    nodes
+}
+
+fn in_time<T>(context: &Context, message: T) -> tonic::Request<T> {
+    with_timeout(message, context.node.replica().timing().request_timeout())
+}
+
+fn refusal(view: &MemberView, node: NodeId, status: &Status) -> String {
+    format!("{}: {}", view.name(node), status.message())
+}
+
+async fn enroll(context: &Context, view: &MemberView, seat: Seat) -> Result<(), String> {
+    if context.node.holds_log() {
+        return propose(context, Change::Seat(seat)).await;
+    }
+    let mut error = None;
+    for node in view.holders(context.me()) {
+        let mut client = context.node.replica().peers().membership(node);
+        match client.enroll(in_time(context, seat)).await {
+            Ok(_) => return Ok(()),
+            Err(status) => error = error.or(Some(refusal(view, node, &status))),
+        }
+    }
+    Err(error.unwrap_or_else(|| "no member holds data".to_owned()))
+}
+
+fn load(context: &Context, file: &str) -> Result<Option<Secrets>, String> {
+    let message = context.read(file)?;
+    let message = message.and_then(|bytes| KubernetesSecrets::decode(&bytes[..]).ok());
+    Ok(message.and_then(Secrets::open))
+}
+
+/// The secrets of `keys`, if one of this node's files has them.
+pub(super) fn stored(context: &Context, keys: &KubernetesKeys) -> Result<Option<Secrets>, String> {
+    // In this order, because the proposed file is replaced only after its secrets were copied.
+    for file in [proposed(context).as_str(), SECRETS] {
+        if let Some(secrets) = load(context, file)?.filter(|secrets| secrets.are(keys)) {
+            return Ok(Some(secrets));
+        }
+    }
+    Ok(None)
+}
+
+/// Proposes new keys as this generation. The state takes the first proposal of each generation.
+pub(super) async fn replace_keys(context: &Context, generation: u64) -> Result<(), String> {
+    if !context.node.holds_log() {
+        return Err("a spare cannot create the keys: a member with data has to".to_owned());
+    }
+    let _alone = context.proposing.lock().await;
+    let view = context.node.newest_view();
+    let current = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
+    if current.is_some_and(|keys| keys.generation >= generation) {
+        return Ok(());
+    }
+    let secrets = match load(context, &proposed(context))? {
+        Some(earlier) if earlier.public.generation == generation => earlier,
+        earlier => {
+            if let Some(used) = earlier.filter(|it| current.is_some_and(|keys| it.are(keys))) {
+                let file = used.to_message().encode_to_vec();
+                context.write(SECRETS, file).await?;
+            }
+            Secrets::create(generation, runtime::wall()).map_err(|error| error.to_string())?
+        }
+    };
+    let file = secrets.to_message().encode_to_vec();
+    context.write(&proposed(context), file).await?;
+    propose(context, Change::Keys(secrets.public)).await
+}
+
+async fn obtain_secrets(
+    context: &Context,
+    view: &MemberView,
+    keys: &KubernetesKeys,
+) -> Result<(), String> {
+    let held = context.held();
+    if held.secrets.as_ref().is_some_and(|held| held.are(keys)) {
+        return Ok(());
+    }
+    let secrets = match stored(context, keys)? {
+        Some(secrets) => secrets,
+        None => match fetch(context, view, keys).await? {
+            Some(secrets) => secrets,
+            None => {
+                replace_keys(context, keys.generation + 1).await?;
+                tracing::warn!("no member had the keys of Kubernetes: restart all pods");
+                return Err("the keys were lost and are replaced".to_owned());
+            }
+        },
+    };
+    let file = secrets.to_message().encode_to_vec();
+    context.write(SECRETS, file).await?;
+    context.findings().held = Arc::new(Held {
+        secrets: Some(Arc::new(secrets)),
+        credentials: held.credentials.clone(),
+    });
+    Ok(())
+}
+
+/// Asks the other control planes for the secrets. `None` if each one says that it lacks them.
+async fn fetch(
+    context: &Context,
+    view: &MemberView,
+    keys: &KubernetesKeys,
+) -> Result<Option<Secrets>, String> {
+    let mut error = None;
+    for node in control_planes(context, view) {
+        let mut client = context.node.replica().peers().membership(node);
+        let generation = keys.generation;
+        let request = in_time(context, KubernetesSecretsRequest { generation });
+        match client.share_secrets(request).await {
+            Ok(reply) => match Secrets::open(reply.into_inner()) {
+                Some(secrets) if secrets.are(keys) => return Ok(Some(secrets)),
+                _ => error = Some(format!("{} sent other keys", view.name(node))),
+            },
+            Err(status) if status.code() == Code::NotFound => {}
+            Err(status) => error = Some(refusal(view, node, &status)),
+        }
+    }
+    error.map_or(Ok(None), |error| {
+        Err(format!(
+            "no member has handed over the keys ({error}): start that member, or remove it"
+        ))
+    })
+}
+
+/// Renews each certificate that is missing, due, or of another subject or CA. A failed renewal
+/// keeps a certificate that still fits.
+async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), String> {
+    let (before, now) = (context.held(), runtime::wall());
+    let mut after = Held::clone(&before);
+    let (mut outcome, mut has_changed) = (Ok(()), false);
+    for purpose in Purpose::ALL {
+        let Some(subject) = purpose.subject(me) else {
+            continue;
+        };
+        let authority = purpose.authority(me.keys);
+        if !after.credentials.contains_key(&purpose)
+            && let Some(file) = context.read(&purpose.file())?
+            && let Some(stored) = Credential::from_pem(&file, authority)
+        {
+            after.credentials.insert(purpose, stored);
+            has_changed = true;
+        }
+        let known = after.credentials.get(&purpose);
+        if outcome.is_err() || known.is_some_and(|it| it.is_current(&subject, authority, now)) {
+            continue;
+        }
+        match renew(context, me, purpose, before.secrets.as_deref()).await {
+            Ok(new) => {
+                after.credentials.insert(purpose, new);
+                has_changed = true;
+            }
+            Err(error) => outcome = Err(format!("no certificate {}: {error}", purpose.name())),
+        }
+    }
+    if has_changed {
+        context.findings().held = Arc::new(after);
+        let is_foreign = |name: &str| {
+            let mut purposes = Purpose::ALL.into_iter();
+            purposes.any(|it| it.file() == name && it.subject(me).is_none())
+        };
+        context.prune("pki", |name| !is_foreign(name))?;
+    }
+    outcome
+}
+
+/// Makes a new key, has it certified, and writes both to disk.
+async fn renew(
+    context: &Context,
+    me: &Seated<'_>,
+    purpose: Purpose,
+    secrets: Option<&Secrets>,
+) -> Result<Credential, String> {
+    let key = ApiKey::generate().map_err(|error| error.to_string())?;
+    let certificate = match secrets {
+        Some(secrets) => {
+            let issued = secrets.certify(me, purpose, &key.spki(), runtime::wall());
+            issued.map_err(|error| error.to_string())?
+        }
+        None => ask_certificate(context, me.view, purpose, &key)
+            .await?
+            .into(),
+    };
+    let credential = Credential::new(key, certificate, purpose.authority(me.keys));
+    let credential = credential.filter(|new| Some(&new.subject) == purpose.subject(me).as_ref());
+    let credential = credential.ok_or("the signer has another member view")?;
+    // Otherwise each round would renew it and restart its program.
+    if credential.validity.needs_renewal(runtime::wall()) {
+        return Err("the clocks of this machine and of the signer differ".to_owned());
+    }
+    let file = credential.certificate_pem() + &credential.key_pem();
+    context.write(&purpose.file(), file.into_bytes()).await?;
+    Ok(credential)
+}
+
+async fn ask_certificate(
+    context: &Context,
+    view: &MemberView,
+    purpose: Purpose,
+    key: &ApiKey,
+) -> Result<Vec<u8>, String> {
+    let request = CertifyRequest {
+        purpose: purpose.name().to_owned(),
+        public_key: key.spki().into(),
+    };
+    let mut error = None;
+    for node in control_planes(context, view) {
+        let mut client = context.node.replica().peers().membership(node);
+        match client.certify(in_time(context, request.clone())).await {
+            Ok(reply) => return Ok(reply.into_inner().certificate.to_vec()),
+            Err(status) => error = error.or(Some(refusal(view, node, &status))),
+        }
+    }
+    Err(error.unwrap_or_else(|| "the cluster has no control plane".to_owned()))
+}

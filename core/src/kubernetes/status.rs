@@ -1,0 +1,130 @@
+//! The lines of `quorate status` about Kubernetes. The node that is asked calls every member, so
+//! this needs neither a leader nor an API server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::json;
+
+use super::context::{Context, OwnNode};
+use crate::ids::NodeId;
+use crate::membership::MemberView;
+use crate::proto::admin::KubernetesStatusReply;
+use crate::proto::join::{ProgramsReply, ProgramsRequest};
+use crate::raft::peers::with_timeout;
+use crate::runtime;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+const MOST_TROUBLES: usize = 12;
+const LONGEST_LINE: usize = 500;
+
+/// The state of this node's programs.
+pub(super) fn own(context: &Context) -> ProgramsReply {
+    let findings = context.findings();
+    let troubles = findings.troubles.iter();
+    ProgramsReply {
+        version: context.local.version.clone(),
+        api_ready: findings.servers.is_own_ready(),
+        node_ready: findings.own_node == OwnNode::Ready,
+        troubles: troubles.map(|(part, it)| format!("{part}: {it}")).collect(),
+    }
+}
+
+/// Asks all members, and sums up their replies.
+pub(super) async fn gather(context: &Context) -> KubernetesStatusReply {
+    let view = context.view();
+    let nodes: Vec<NodeId> = view.members.keys().copied().collect();
+    let mut calls = Vec::new();
+    for node in &nodes {
+        calls.push(ask(context, *node));
+    }
+    let replies = join_all(calls).await;
+    summarize(
+        &view,
+        context.me(),
+        &nodes.into_iter().zip(replies).collect(),
+    )
+}
+
+async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, String> {
+    if node == context.me() {
+        return Ok(own(context));
+    }
+    let mut client = context.node.replica().peers().membership(node);
+    let call = client.programs(with_timeout(ProgramsRequest {}, TIMEOUT));
+    match runtime::timeout(TIMEOUT, call).await {
+        Ok(Ok(reply)) => Ok(reply.into_inner()),
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(elapsed) => Err(elapsed.to_string()),
+    }
+}
+
+/// A member's text without the characters that would control a terminal.
+fn printable(text: &str, longest: usize) -> String {
+    let letters = text.chars().filter(|letter| !letter.is_control());
+    letters.take(longest).collect()
+}
+
+pub(super) fn summarize(
+    view: &MemberView,
+    me: NodeId,
+    replies: &BTreeMap<NodeId, Result<ProgramsReply, String>>,
+) -> KubernetesStatusReply {
+    let kubernetes = view.kubernetes.clone().unwrap_or_default();
+    let (mut versions, mut troubles) = (BTreeSet::new(), Vec::new());
+    let (mut servers, mut servers_ready, mut nodes, mut nodes_ready) = (0_u32, 0, 0_u32, 0);
+    let mut is_own_ready = false;
+    for (node, row) in &view.members {
+        let seat = kubernetes.seats.iter().find(|seat| seat.node == node.0);
+        let has_pods = seat.is_some_and(|seat| seat.kubelet_minor != 0);
+        servers += u32::from(!row.spare_only);
+        nodes += u32::from(has_pods);
+        let mut note = |line: &str| {
+            troubles.push(format!("{}: {}", row.name, printable(line, LONGEST_LINE)));
+        };
+        match replies.get(node) {
+            Some(Ok(reply)) => {
+                servers_ready += u32::from(!row.spare_only && reply.api_ready);
+                nodes_ready += u32::from(has_pods && reply.node_ready);
+                is_own_ready |= *node == me
+                    && seat.is_some()
+                    && (row.spare_only || reply.api_ready)
+                    && (reply.node_ready || !has_pods);
+                versions.insert(printable(&reply.version, 32));
+                for line in reply.troubles.iter().take(MOST_TROUBLES) {
+                    note(line);
+                }
+            }
+            Some(Err(error)) => note(&format!("no report: {error}")),
+            None => note("no report"),
+        }
+    }
+    let keys_exposed = kubernetes.keys.is_some_and(|keys| keys.exposed);
+    let versions = Vec::from_iter(versions);
+    let mut lines = vec![format!(
+        "kubernetes: {}, {servers_ready} of {servers} API servers ready, {nodes_ready} of {nodes} nodes ready",
+        versions.join(" and ")
+    )];
+    lines.extend(troubles.iter().cloned());
+    if keys_exposed {
+        let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-kubernetes-keys`";
+        lines.push(advice.to_owned());
+    }
+    let json = json!({
+        "versions": versions,
+        "api_servers": servers,
+        "api_servers_ready": servers_ready,
+        "nodes": nodes,
+        "nodes_ready": nodes_ready,
+        "troubles": troubles,
+        "keys_exposed": keys_exposed,
+    });
+    KubernetesStatusReply {
+        text: lines.join("\n  "),
+        json: json.to_string(),
+        ready: is_own_ready && servers_ready > 0,
+        api_servers_ready: servers_ready,
+        keys_exposed,
+    }
+}

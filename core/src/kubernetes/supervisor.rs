@@ -1,0 +1,275 @@
+//! Carries out the plan: writes its files, performs its chores, and starts and stops its programs.
+//!
+//! Without a complete plan the last one stays in force. So programs keep running while a
+//! certificate or a seat cannot be obtained.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+
+use super::context::{Context, Held, OwnNode, Seated};
+use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, trouble};
+use super::host::{Chore, Network, Process, Program};
+use super::plan::{FOLDERS, Plan};
+use super::provision::has_seat;
+use crate::membership::MemberView;
+use crate::runtime::{self, Instant};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+/// The network is set again this often, because a link that goes down loses its routes.
+const NETWORK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Why the supervisor ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// The node stops. Pods, routes and keys stay.
+    Stopped,
+    /// The node is no member any more. Pods, routes and keys are removed.
+    Removed,
+}
+
+/// The programs of one machine.
+pub(super) struct Supervisor {
+    context: Arc<Context>,
+    plan: Arc<Plan>,
+    /// The inputs of the last attempt at a plan.
+    planned: Option<(Arc<MemberView>, Arc<Held>)>,
+    seen: BTreeMap<Program, Seen>,
+    processes: BTreeMap<Program, Box<dyn Process>>,
+    probed: Instant,
+    /// The last attempt to set the network.
+    network: Option<(Instant, Network)>,
+    /// Whether the present containerd has responded and has the pause image.
+    has_runtime: bool,
+}
+
+impl Supervisor {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            plan: Arc::default(),
+            planned: None,
+            seen: BTreeMap::new(),
+            processes: BTreeMap::new(),
+            probed: runtime::now(),
+            network: None,
+            has_runtime: false,
+        }
+    }
+
+    pub(super) async fn run(mut self, mut end: oneshot::Receiver<Ending>) {
+        let ending = loop {
+            let planned = self.update_plan().await;
+            self.context.report("files", &planned);
+            self.collect_ends();
+            self.probe().await;
+            self.perform_chores().await;
+            self.step();
+            if let Ok(ending) = runtime::timeout(INTERVAL, &mut end).await {
+                break ending.unwrap_or(Ending::Stopped);
+            }
+        };
+        self.finish(ending).await;
+    }
+
+    async fn update_plan(&mut self) -> Result<(), String> {
+        let context = Arc::clone(&self.context);
+        let (view, held) = (context.view(), context.held());
+        if let Some((old_view, old_held)) = &self.planned
+            && old_view.kubernetes == view.kubernetes
+            && old_view.members == view.members
+            && old_view.tombstones == view.tombstones
+            && Arc::ptr_eq(old_held, &held)
+        {
+            return Ok(());
+        }
+        // An earlier seat may have been granted for other versions.
+        let me = Seated::of(&view, context.me());
+        let me = me.filter(|me| has_seat(&view, context.local.seat(me.row)));
+        if let Some(plan) = me.and_then(|me| Plan::of(&context.local, me, &held)) {
+            for (name, content) in &plan.files {
+                context.write(name, content.clone().into_bytes()).await?;
+            }
+            for folder in FOLDERS {
+                context.prune(folder, |name| plan.files.contains_key(name))?;
+            }
+            self.plan = Arc::new(plan);
+        }
+        self.planned = Some((view, held));
+        Ok(())
+    }
+
+    fn collect_ends(&mut self) {
+        let now = runtime::now();
+        for (program, seen) in &mut self.seen {
+            let (Some(run), Some(process)) = (seen.run, self.processes.get_mut(program)) else {
+                continue;
+            };
+            if now - run.started >= STABLE {
+                seen.ends = 0;
+            }
+            let Some(how) = process.ended() else {
+                continue;
+            };
+            self.processes.remove(program);
+            self.has_runtime &= *program != Program::Containerd;
+            seen.run = None;
+            if run.terminated.is_none() {
+                note_end(*program, seen, how);
+            }
+        }
+    }
+
+    async fn probe(&mut self) {
+        if runtime::now() - self.probed < PROBE_INTERVAL {
+            return;
+        }
+        let (context, plan) = (Arc::clone(&self.context), Arc::clone(&self.plan));
+        // A kubelet registers only at its start, so one whose Node was deleted needs a restart.
+        let lacks_node = context.findings().own_node == OwnNode::Missing;
+        let (mut programs, mut probes) = (Vec::new(), Vec::new());
+        for (program, launch) in &plan.launches {
+            if let Some(request) = &launch.liveness
+                && self.processes.contains_key(program)
+                && !(lacks_node && *program == Program::Kubelet)
+            {
+                programs.push(*program);
+                probes.push(context.probe(request.clone()));
+            }
+        }
+        let results = join_all(probes).await;
+        self.probed = runtime::now();
+        for (program, is_alive) in programs.into_iter().zip(results) {
+            if is_alive && let Some(run) = &mut self.seen.entry(program).or_default().run {
+                run.alive = Some(self.probed);
+            }
+        }
+    }
+
+    async fn perform_chores(&mut self) {
+        let (context, now) = (Arc::clone(&self.context), runtime::now());
+        let is_set = |wanted: &Network| {
+            let last = self.network.as_ref();
+            last.is_some_and(|(at, set)| set == wanted && now - *at < NETWORK_INTERVAL)
+        };
+        let wanted = self.plan.network.clone().filter(|wanted| !is_set(wanted));
+        if let Some(wanted) = wanted {
+            let outcome = context
+                .host
+                .perform(Chore::SetNetwork(wanted.clone()))
+                .await;
+            context.report("network", &outcome);
+            self.network = Some((now, wanted));
+        }
+        if !self.has_runtime && self.processes.contains_key(&Program::Containerd) {
+            let outcome = context.host.perform(Chore::PrepareRuntime).await;
+            self.has_runtime = outcome.is_ok();
+            context.note("runtime", outcome.err());
+        }
+    }
+
+    fn facts(&self) -> BTreeSet<Fact> {
+        let has_leader = self.context.node.leader().is_some();
+        let findings = self.context.findings();
+        let is_registered = matches!(findings.own_node, OwnNode::NotReady | OwnNode::Ready);
+        let facts = [
+            (Fact::Store, has_leader),
+            (Fact::OwnApi, findings.servers.is_own_ready()),
+            (Fact::AnyApi, findings.servers.ready().is_some()),
+            (Fact::Runtime, self.has_runtime),
+            // One route that fails must not keep DNS from starting.
+            (Fact::Network, self.network.is_some()),
+            (Fact::Registered, is_registered),
+        ];
+        let facts = facts.into_iter();
+        facts
+            .filter_map(|(fact, holds)| holds.then_some(fact))
+            .collect()
+    }
+
+    fn step(&mut self) {
+        let (facts, now, plan) = (self.facts(), runtime::now(), Arc::clone(&self.plan));
+        for program in plan.launches.keys() {
+            self.seen.entry(*program).or_default();
+        }
+        for (&program, seen) in &mut self.seen {
+            let wanted = plan.launches.get(&program);
+            let process = self.processes.get_mut(&program);
+            match (decide(wanted, seen, &facts, now), wanted, process) {
+                (Some(Action::Start), Some(launch), _) => {
+                    match self.context.host.start(program, &launch.arguments) {
+                        Ok(process) => {
+                            tracing::info!(%program, "started");
+                            self.processes.insert(program, process);
+                            seen.run = Some(Run {
+                                fingerprint: launch.fingerprint,
+                                started: now,
+                                alive: None,
+                                terminated: None,
+                            });
+                        }
+                        Err(error) => note_end(program, seen, error.to_string()),
+                    }
+                }
+                (Some(Action::Terminate(reason)), _, Some(process)) => {
+                    tracing::info!(%program, reason, "stopping a program");
+                    process.terminate();
+                    if let Some(run) = &mut seen.run {
+                        run.terminated = Some(now);
+                    }
+                }
+                (Some(Action::Kill), _, Some(process)) => process.kill(),
+                _ => {}
+            }
+            let trouble = wanted.and_then(|launch| trouble(launch, seen, &facts));
+            self.context.note(program.name(), trouble);
+        }
+    }
+
+    async fn finish(mut self, ending: Ending) {
+        let context = Arc::clone(&self.context);
+        let removes_pods = ending == Ending::Removed && context.local.pods.is_some();
+        if removes_pods {
+            // The kubelet would start the pods again.
+            self.stop(|program| program != Program::Containerd).await;
+            context.report("runtime", &context.host.perform(Chore::RemovePods).await);
+        }
+        self.stop(|_| true).await;
+        if removes_pods {
+            context.report("network", &context.host.perform(Chore::RemoveNetwork).await);
+        }
+        if ending == Ending::Removed {
+            for folder in FOLDERS.into_iter().chain(["pki"]) {
+                context.report("files", &context.prune(folder, |_| false));
+            }
+        }
+    }
+
+    /// Stops the chosen programs. Those that outlast the grace period are killed.
+    async fn stop(&mut self, is_chosen: fn(Program) -> bool) {
+        let all = std::mem::take(&mut self.processes).into_iter();
+        let (mut chosen, others): (BTreeMap<_, _>, _) = all.partition(|(it, _)| is_chosen(*it));
+        self.processes = others;
+        for process in chosen.values_mut() {
+            process.terminate();
+        }
+        let deadline = runtime::now() + GRACE;
+        while !chosen.is_empty() && runtime::now() < deadline {
+            runtime::sleep(INTERVAL / 5).await;
+            chosen.retain(|_, process| process.ended().is_none());
+        }
+    }
+}
+
+/// Counts an end that nobody asked for. A program that keeps ending is logged ever more rarely.
+fn note_end(program: Program, seen: &mut Seen, how: String) {
+    seen.ends = seen.ends.saturating_add(1);
+    if seen.ends.is_power_of_two() {
+        tracing::warn!(%program, times = seen.ends, %how, "a program has ended and starts again");
+    }
+    seen.last_end = Some((runtime::now(), how));
+}
