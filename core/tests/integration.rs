@@ -5,7 +5,7 @@
 //! * `membership` the planner, `join` how a machine becomes a member
 //! * `metrics` what a node tells Prometheus
 //! * `cluster`, `recovery`, `restore` and `operator` whole nodes in this process
-//! * `processes`, `members` and `fetch` the program itself, as processes
+//! * `processes`, `members`, `fetch` and `kubernetes_node` the program itself, as processes
 //!
 //! `dialling`, `disk_images`, `nodes`, `ports`, `running` and `scripting` are what they share.
 #![allow(
@@ -20,6 +20,7 @@ mod disk_images;
 mod etcd;
 mod fetch;
 mod join;
+mod kubernetes_node;
 mod members;
 mod membership;
 mod metrics;

@@ -4,13 +4,14 @@
     kubernetes.py build PEERS         builds Kubernetes and kwok from their Go modules (25 minutes)
     kubernetes.py run PEERS QUORATE   runs the test with the binary QUORATE (3 minutes)
 
-The control plane is a kube-apiserver, a controller-manager and a scheduler. kwok pretends to be the
-machines that run pods. Everything listens on loopback or on a Unix socket. The test is too heavy
-for CI.
+Each node runs a kube-apiserver, a controller-manager and a scheduler, with `--pods no`. kwok
+pretends to be the machines that run pods. Everything listens on loopback or on a Unix socket. The
+test is too heavy for CI.
 
 Exit status: 0 if everything held, 1 if something did not, 2 for wrong usage or missing programs.
 """
 
+import base64
 import http.client
 import json
 import os
@@ -29,7 +30,8 @@ KUBERNETES, STAGING = "v1.36.3", "v0.36.3"
 KWOK = "v0.8.0"
 PROGRAMS = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"]
 MACHINES, PODS = 10, 200
-API_PORT = 16443
+# The port of each kube-apiserver. Its node's balancer has the next one.
+API_PORTS = [16443, 16453, 16463]
 # The peer port of each node. Clients use Unix sockets.
 PORTS = [12380, 12390, 12400]
 # Seconds after which a watch that is silent although objects change counts as dead.
@@ -139,65 +141,30 @@ def until(what, seconds, condition, processes=None):
     raise Failed(f"{what}: not within {seconds} s")
 
 
-def certificates(folder):
-    """Makes one authority, the server's certificate and a certificate for each client."""
-
-    def openssl(*arguments):
-        subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
-
-    new = ["req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    own = ["-x509", "-days", "30", "-subj", "/CN=test"]
-    openssl(*new, *own, "-keyout", "ca.key", "-out", "ca.crt")
-    names = "DNS:localhost,DNS:kubernetes.default.svc,IP:127.0.0.1,IP:10.0.0.1"
-    subjects = {
-        "server": "/CN=kube-apiserver",
-        "admin": "/O=system:masters/CN=admin",
-        "controller-manager": "/CN=system:kube-controller-manager",
-        "scheduler": "/CN=system:kube-scheduler",
-    }
-    for name, subject in subjects.items():
-        openssl(*new, "-subj", subject, "-keyout", f"{name}.key", "-out", f"{name}.csr")
-        (folder / "extensions").write_text(f"subjectAltName={names}\n")
-        signed = ["x509", "-req", "-in", f"{name}.csr", "-CA", "ca.crt", "-CAkey", "ca.key"]
-        openssl(*signed, "-days", "30", "-extfile", "extensions", "-out", f"{name}.crt")
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "clusters": [
-                {
-                    "name": "test",
-                    "cluster": {
-                        "server": f"https://127.0.0.1:{API_PORT}",
-                        "certificate-authority": str(folder / "ca.crt"),
-                    },
-                }
-            ],
-            "users": [
-                {
-                    "name": name,
-                    "user": {
-                        "client-certificate": str(folder / f"{name}.crt"),
-                        "client-key": str(folder / f"{name}.key"),
-                    },
-                }
-            ],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": name}}],
-            "current-context": "test",
-        }
-        (folder / f"{name}.conf").write_text(json.dumps(config))
-    openssl("genrsa", "-out", "accounts.key", "2048")
-    openssl("rsa", "-in", "accounts.key", "-pubout", "-out", "accounts.pub")
-
-
 class Api:
-    """A client of the kube-apiserver."""
+    """A client of the kube-apiservers. It changes to the next one when it cannot connect."""
 
-    def __init__(self, folder):
-        self.tls = ssl.create_default_context(cafile=folder / "ca.crt")
-        self.tls.load_cert_chain(folder / "admin.crt", folder / "admin.key")
+    def __init__(self, folder, kubeconfig):
+        config = json.loads(kubeconfig)
+        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
+        authority = base64.b64decode(cluster["certificate-authority-data"]).decode()
+        parts = [user["client-certificate-data"], user["client-key-data"]]
+        (folder / "admin.pem").write_bytes(b"".join(map(base64.b64decode, parts)))
+        self.tls = ssl.create_default_context(cadata=authority)
+        self.tls.load_cert_chain(folder / "admin.pem")
+        self.server = 0
 
     def connect(self, timeout=30):
-        return http.client.HTTPSConnection("127.0.0.1", API_PORT, context=self.tls, timeout=timeout)
+        server = self.server
+        connection = http.client.HTTPSConnection(
+            "127.0.0.1", API_PORTS[server], context=self.tls, timeout=timeout
+        )
+        try:
+            connection.connect()
+        except OSError:
+            self.server = (server + 1) % len(API_PORTS)
+            raise
+        return connection
 
     def call(self, method, path, body=None, kind="application/json"):
         """The status and the JSON of an answer."""
@@ -232,7 +199,11 @@ class Watcher(threading.Thread):
 
     def run(self):
         while not self.ended:
-            connection = self.api.connect(SILENCE)
+            try:
+                connection = self.api.connect(SILENCE)
+            except OSError:
+                time.sleep(0.1)
+                continue
             try:
                 self.streams += 1
                 connection.request("GET", f"{self.path}?watch=1&resourceVersion={self.version}")
@@ -253,16 +224,18 @@ def socket_of(folder, number):
     return folder / f"n{number}.socket"
 
 
-def form_cluster(quorate, folder, processes, clients=None):
+def form_cluster(quorate, folder, processes, clients=None, flags=lambda number: []):
     """Forms a cluster of three nodes, with the lines that a user would type.
 
     `clients` has the address at which each node serves clients. By default that is a socket.
+    `flags` returns the further flags of a node.
     """
 
     def node(number):
         client, peer = f"unix:{socket_of(folder, number)}", f"127.0.0.1:{PORTS[number]}"
         listen = ["--listen-client", clients[number] if clients else client, "--listen-peer", peer]
-        return ["--name", f"n{number}", "--data-dir", folder / f"n{number}", *listen]
+        home = ["--name", f"n{number}", "--data-dir", folder / f"n{number}"]
+        return [*home, *listen, *flags(number)]
 
     def tell(*command):
         told = subprocess.run([quorate, *command], check=True, capture_output=True, text=True)
@@ -277,7 +250,7 @@ def form_cluster(quorate, folder, processes, clients=None):
         address = f"127.0.0.1:{PORTS[number]}"
         joined = lambda: address in tell("status", *first)
         until(f"node {number} has joined", 60, joined, processes)
-    until("three nodes vote", 60, lambda: "high-availability: yes" in tell("status", *first))
+    until("three nodes vote", 180, lambda: "high-availability: yes" in tell("status", *first))
     return node
 
 
@@ -294,40 +267,7 @@ def leader(folder, quorate):
     raise Failed("no node says who leads")
 
 
-def start_control_plane(peers, folder, processes, api):
-    endpoints = ",".join(f"unix://{socket_of(folder, number)}" for number in range(len(PORTS)))
-    processes.start(
-        "kube-apiserver",
-        peers / "kube-apiserver",
-        f"--etcd-servers={endpoints}",
-        "--bind-address=127.0.0.1",
-        "--advertise-address=192.0.2.1",
-        f"--secure-port={API_PORT}",
-        f"--tls-cert-file={folder}/server.crt",
-        f"--tls-private-key-file={folder}/server.key",
-        f"--client-ca-file={folder}/ca.crt",
-        f"--service-account-key-file={folder}/accounts.pub",
-        f"--service-account-signing-key-file={folder}/accounts.key",
-        "--service-account-issuer=https://kubernetes.default.svc",
-        "--service-cluster-ip-range=10.0.0.0/24",
-        "--authorization-mode=RBAC",
-    )
-    is_ready = lambda: api.call("GET", "/readyz")[0] == 200
-    until("the kube-apiserver is ready", 90, is_ready, processes)
-    for name in ["controller-manager", "scheduler"]:
-        config = folder / f"{name}.conf"
-        kinds = ["", "authentication-", "authorization-"]
-        flags = [f"--{kind}kubeconfig={config}" for kind in kinds]
-        if name == "controller-manager":
-            flags += [
-                f"--service-account-private-key-file={folder}/accounts.key",
-                f"--root-ca-file={folder}/ca.crt",
-                "--use-service-account-credentials",
-                f"--cert-dir={folder}/controller-manager",
-            ]
-        else:
-            flags += [f"--cert-dir={folder}/scheduler"]
-        processes.start(f"kube-{name}", peers / f"kube-{name}", *flags)
+def start_kwok(peers, folder, processes):
     stages = [f"--config={file}" for file in sorted((peers / "stages").glob("*.yaml"))]
     processes.start(
         "kwok",
@@ -335,7 +275,7 @@ def start_control_plane(peers, folder, processes, api):
         "--manage-all-nodes=true",
         "--node-lease-duration-seconds=40",
         "--cidr=10.244.0.0/16",
-        f"--kubeconfig={folder}/admin.conf",
+        f"--kubeconfig={folder}/n0/kubernetes/etc/admin.conf",
         *stages,
     )
 
@@ -408,17 +348,20 @@ def kill_leader_under_load(quorate, folder, processes, api, node):
 def run(peers, quorate):
     needed = [peers / name for name in [*PROGRAMS, "kwok", "stages"]]
     missing = [str(path) for path in [*needed, quorate] if not path.exists()]
-    if missing or not shutil.which("openssl"):
-        print(f"missing: {', '.join(missing) or 'openssl'}")
-        print(f"`{sys.argv[0]} build {peers}` builds all programs but quorate and openssl")
+    if missing:
+        print(f"missing: {', '.join(missing)}")
+        print(f"`{sys.argv[0]} build {peers}` builds all programs but quorate")
         return 2
     folder = pathlib.Path(tempfile.mkdtemp(prefix="quorate-kubernetes-"))
     processes = Processes(folder)
     try:
-        certificates(folder)
-        node = form_cluster(quorate, folder, processes)
-        api = Api(folder)
-        start_control_plane(peers, folder, processes, api)
+        shared = ["--kubernetes", "--pods", "no", "--kubernetes-dir", peers]
+        shared += ["--kubernetes-timers", "upstream"]
+        flags = lambda number: [*shared, "--api-port", API_PORTS[number]]
+        node = form_cluster(quorate, folder, processes, flags=flags)
+        kubeconfig = [quorate, "kubeconfig", "--data-dir", folder / "n0"]
+        api = Api(folder, subprocess.run(kubeconfig, check=True, capture_output=True).stdout)
+        start_kwok(peers, folder, processes)
         namespace = "/api/v1/namespaces/default"
         until("the namespace exists", 60, lambda: api.call("GET", namespace)[0] == 200)
         began = time.monotonic()

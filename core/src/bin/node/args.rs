@@ -2,7 +2,7 @@
 
 use crate::admin::{client_cert, commands, rotate_ca};
 use crate::exit::Failure;
-use crate::{bench, demo, etcd_flags, kubernetes_fetch, recover, restore, start, status};
+use crate::{bench, demo, etcd_flags, kubernetes, kubernetes_fetch, recover, restore, start, status};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -91,6 +91,18 @@ pub(crate) enum Command {
     /// Get the programs of Kubernetes.
     #[command(subcommand)]
     Kubernetes(kubernetes_fetch::KubernetesCommand),
+    /// Run kubectl with all rights, on a control plane.
+    #[command(disable_help_flag = true)]
+    Kubectl(kubernetes::commands::KubectlArguments),
+    /// Print a kubeconfig for clients on other machines.
+    #[command(long_about = kubernetes::commands::ABOUT_KUBECONFIG)]
+    Kubeconfig(commands::Target),
+    /// Replace the keys of Kubernetes, as after the theft of a machine.
+    #[command(long_about = kubernetes::commands::ABOUT_ROTATE)]
+    RotateKubernetesKeys(commands::Target),
+    /// Become a program that ends with the node.
+    #[command(hide = true)]
+    Supervised(kubernetes::process::Arguments),
     /// Start three nodes, kill one under load, and see that nothing is lost.
     #[command(long_about = demo::args::ABOUT)]
     Demo(demo::args::Arguments),

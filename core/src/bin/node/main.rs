@@ -9,6 +9,7 @@
 //! * `fd_limit`: the limit on open files, and how many connections fit into it
 //! * `file_modes`, `join_line`: keep files and join lines from other users of the machine
 //! * `admin`: the admin socket, and the commands that change the cluster
+//! * `kubernetes`: checks the machine for Kubernetes, and runs its programs
 //! * `recover`: continues with one survivor of a lost quorum
 //! * `restore`: makes a new cluster from a snapshot file
 //! * `status`: shows the state of a cluster
@@ -41,6 +42,7 @@ mod exit;
 mod fd_limit;
 mod file_modes;
 mod join_line;
+mod kubernetes;
 mod kubernetes_fetch;
 mod kubernetes_releases;
 mod log;
@@ -87,6 +89,10 @@ fn main() -> ExitCode {
         Command::Leave(arguments) => admin::commands::leave(&arguments),
         Command::SetFailureDomain(arguments) => admin::commands::set_failure_domain(arguments),
         Command::Status(arguments) => status::run(&arguments),
+        Command::Kubectl(arguments) => kubernetes::commands::kubectl(&arguments),
+        Command::Kubeconfig(target) => kubernetes::commands::kubeconfig(&target),
+        Command::RotateKubernetesKeys(target) => kubernetes::commands::rotate_keys(&target),
+        Command::Supervised(arguments) => kubernetes::process::become_program(&arguments),
         Command::Kubernetes(command) => kubernetes_fetch::run(&command),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),

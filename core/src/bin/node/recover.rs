@@ -107,6 +107,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         if recovered.new_authority {
             say!("The signing key was not here, so the cluster has a new certificate authority. Clients need new files from `quorate client-cert`.");
         }
+        if recovered.line.kubernetes.is_some() {
+            say!("Kubernetes comes back with this node, and deletes the Nodes of the other members until they have joined again. If their disks are not safe, run `quorate rotate-kubernetes-keys`.");
+        }
         say!("Start it with `quorate start --existing`. Then, on each of the others, move the data directory aside and run:\n");
         say!("quorate join {}", recovered.line.encode());
         say!("\nThe line is good until {}.", recovered.expires);

@@ -120,6 +120,9 @@ fn show_what_follows(summary: &Summary) {
         say!(
             "Then restart all API servers of Kubernetes. Their certificates, keys and encryption configuration are not in a snapshot."
         );
+        say!(
+            "If Quorate ran them, add --kubernetes to the start, with the same ranges as before. Kubernetes then has new keys: join the other machines again, restart all pods, and replace each file from `quorate kubeconfig`."
+        );
     }
 }
 

@@ -7,9 +7,11 @@
 use crate::args::refusals;
 use crate::etcd_settings::{Amount, CompactionMode};
 use crate::exit::{Context, Exit, Failure};
+use crate::kubernetes::{PodNetwork, RunsPods, Timers};
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// Every setting is optional here, because any of the three sources may provide it.
@@ -171,6 +173,45 @@ pub(crate) struct Settings {
     /// The format of a log line [default: text]
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_enum)]
     pub(crate) log_format: Option<LogFormat>,
+    /// Run Kubernetes beside the store. The cluster remembers this, so `join` and later starts need
+    /// no flag
+    #[arg(long, env = "QUORATE_KUBERNETES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    pub(crate) kubernetes: Option<bool>,
+    /// The folder with the programs of Kubernetes. It is searched before kubernetes/bin in the data
+    /// directory, and before PATH
+    #[arg(long, env = "QUORATE_KUBERNETES_DIR", value_name = "DIR")]
+    pub(crate) kubernetes_dir: Option<PathBuf>,
+    /// Whether this node runs pods [default: as before, or as the other members, or yes]
+    #[arg(long, env = "QUORATE_PODS", value_enum)]
+    pub(crate) pods: Option<RunsPods>,
+    /// The address of this node's API server and kubelet [default: that of the peer port, or of the
+    /// default route]
+    #[arg(long, env = "QUORATE_NODE_IP", value_name = "IP")]
+    pub(crate) node_ip: Option<Ipv4Addr>,
+    /// The port of this node's API server. The next port is the balancer's, on loopback [default:
+    /// as before, or 6443]
+    #[arg(long, env = "QUORATE_API_PORT", value_name = "PORT")]
+    pub(crate) api_port: Option<u16>,
+    /// The addresses of pods in a new Kubernetes. Each member gets a /24 [default: 10.244.0.0/16]
+    #[arg(long, env = "QUORATE_POD_RANGE", value_name = "CIDR")]
+    pub(crate) pod_range: Option<String>,
+    /// The addresses of Services in a new Kubernetes [default: 10.96.0.0/16]
+    #[arg(long, env = "QUORATE_SERVICE_RANGE", value_name = "CIDR")]
+    pub(crate) service_range: Option<String>,
+    /// Who connects the pods of a new Kubernetes [default: bridge]
+    #[arg(long, env = "QUORATE_POD_NETWORK", value_enum)]
+    pub(crate) pod_network: Option<PodNetwork>,
+    /// How soon a new Kubernetes moves the pods of a failed machine [default: fast]
+    #[arg(long, env = "QUORATE_KUBERNETES_TIMERS", value_enum)]
+    pub(crate) kubernetes_timers: Option<Timers>,
+    /// Further names and addresses of the API servers of a new Kubernetes, separated by commas
+    #[arg(
+        long,
+        env = "QUORATE_API_NAMES",
+        value_name = "NAME",
+        value_delimiter = ','
+    )]
+    pub(crate) api_names: Option<Vec<String>>,
 }
 
 /// The format of a log line.
@@ -236,6 +277,16 @@ impl Settings {
             drain_ms: self.drain_ms.or(those.drain_ms),
             log_level: self.log_level.or(those.log_level),
             log_format: self.log_format.or(those.log_format),
+            kubernetes: self.kubernetes.or(those.kubernetes),
+            kubernetes_dir: self.kubernetes_dir.or(those.kubernetes_dir),
+            pods: self.pods.or(those.pods),
+            node_ip: self.node_ip.or(those.node_ip),
+            api_port: self.api_port.or(those.api_port),
+            pod_range: self.pod_range.or(those.pod_range),
+            service_range: self.service_range.or(those.service_range),
+            pod_network: self.pod_network.or(those.pod_network),
+            kubernetes_timers: self.kubernetes_timers.or(those.kubernetes_timers),
+            api_names: self.api_names.or(those.api_names),
         }
     }
 }

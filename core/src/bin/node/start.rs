@@ -4,6 +4,7 @@ use crate::admin::commands::{Role, span};
 use crate::config::Config;
 use crate::exit::{Context, Exit, Failure};
 use crate::join_line::LineSource;
+use crate::kubernetes::{Checked, Joining, configure};
 use crate::next_steps::NextSteps;
 use crate::print::{self, say};
 use crate::settings::{LogFormat, Settings};
@@ -11,6 +12,7 @@ use crate::{admin, fd_limit, file_modes, log, own_address};
 use clap::Args;
 use quorate::join::driver::JoinError;
 use quorate::join::joiner::JoinFailure;
+use quorate::kubernetes::Ending;
 use quorate::membership::{Address, addresses, are_local};
 use quorate::node::config::NodeConfig;
 use quorate::node::{self, CLIENT_SCANS, Node, NodeError, Wipe};
@@ -80,6 +82,9 @@ pub(crate) struct JoinArguments {
     /// The role that the node asks for; its token may allow less.
     #[arg(long, value_enum, default_value_t = Role::Any)]
     role: Role,
+    /// Join as a worker, which runs pods and holds no data. The same as --role spare.
+    #[arg(long, conflicts_with = "role")]
+    worker: bool,
     /// Replace the data of another cluster, or of a member that was removed. The old data are
     /// deleted after the cluster has admitted this node. The data of a node that is still a member
     /// are kept.
@@ -119,8 +124,8 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
         (_, true) => Beginning::Existing,
         _ => Beginning::Usual,
     };
-    let config = Config::check(arguments.file.complete(arguments.settings)?)?;
-    run(config, async move |config| {
+    let (config, kubernetes) = configure(arguments.file.complete(arguments.settings)?, None)?;
+    run(config, kubernetes, async move |config| {
         Node::start(config, beginning).await
     })
 }
@@ -128,21 +133,26 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
 /// `quorate join`
 pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
     let line = arguments.line.read()?;
-    let mut config = Config::check(arguments.file.complete(arguments.settings)?)?;
+    let joining = Joining {
+        hint: line.kubernetes,
+        is_worker: arguments.worker || arguments.role == Role::Spare,
+    };
+    let settings = arguments.file.complete(arguments.settings)?;
+    let (mut config, kubernetes) = configure(settings, Some(joining))?;
     choose_address(&mut config.node, &line.addresses)?;
     if !line.addresses.iter().all(own_address::is_here) {
         check_reach(&line.addresses, &config.node.advertise_peer)?;
     }
-    let role = match arguments.role {
-        Role::Any => RoleWanted::Any,
-        Role::Spare => RoleWanted::Spare,
+    let role = match joining.is_worker {
+        false => RoleWanted::Any,
+        true => RoleWanted::Spare,
     };
     let wipe = if arguments.wipe {
         Wipe::Everything
     } else {
         Wipe::Refuse
     };
-    run(config, async move |config| {
+    run(config, kubernetes, async move |config| {
         let members = line.addresses.iter().map(ToString::to_string);
         say!(
             "Contacting cluster at {}",
@@ -201,7 +211,7 @@ fn worker_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).clamp(1, 8))
 }
 
-fn run<F>(mut config: Config, begin: F) -> Result<(), Failure>
+fn run<F>(mut config: Config, kubernetes: Option<Checked>, begin: F) -> Result<(), Failure>
 where
     F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
@@ -227,6 +237,10 @@ where
         let stop = StopSignals::listen()?;
         let insecure = config.insecure_client;
         let (name, data_dir) = (config.node.name.clone(), config.node.data_dir.clone());
+        let kubernetes = match kubernetes {
+            Some(checked) => Some(checked.listen().await?),
+            None => None,
+        };
         let mut node = begin(config.node).await.map_err(|error| refusal(&error))?;
         if let Err(error) = file_modes::restrict(&data_dir) {
             tracing::warn!(%error, "other users of this machine may be able to read files in the data directory");
@@ -234,6 +248,8 @@ where
         if insecure {
             tracing::warn!("clients of other machines connect without a certificate (--insecure-client, or --cert-file without --client-cert-auth)");
         }
+        // Before the admin socket, so that no command sees this node without its Kubernetes.
+        let kubernetes = kubernetes.map(|listening| listening.start(node.handle()));
         admin::serve(&data_dir, node.handle())?;
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");
@@ -259,6 +275,10 @@ where
         if gone {
             // The client that asked this node to leave still waits for the response.
             tokio::time::sleep(FAREWELL).await;
+        }
+        if let Some(kubernetes) = kubernetes {
+            let ending = if gone { Ending::Removed } else { Ending::Stopped };
+            kubernetes.stop(ending).await;
         }
         node.stop().await;
         if gone {

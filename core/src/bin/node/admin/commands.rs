@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::client::{Client, call};
 use crate::exit::Failure;
+use crate::kubernetes::commands::{advise, drain};
 use crate::print::{self, say};
 
 /// The long help of `quorate add-node`.
@@ -44,8 +45,9 @@ valid. If the machine was stolen or lost, run `quorate rotate-ca --now` afterwar
 pub(crate) const ABOUT_LEAVE: &str = "\
 Remove this machine's node from its cluster.
 
-Leadership and roles move to other members first. Then the node stops. Its data stay in the data \
-directory as a copy, in files whose names begin with `left.`.";
+With Kubernetes, its pods are evicted first, for up to 45 seconds. Leadership and roles move to \
+other members. Then the node stops. Its data stay in the data directory as a copy, in files whose \
+names begin with `left.`.";
 
 /// The long help of `quorate auth disable`.
 const ABOUT_DISABLE: &str = "\
@@ -91,6 +93,9 @@ pub(crate) struct AddNodeArguments {
     /// The role that the node may get.
     #[arg(long, value_enum, default_value_t = Role::Any)]
     role: Role,
+    /// Admit only a worker, which runs pods and holds no data. The same as --role spare.
+    #[arg(long, conflicts_with = "role")]
+    worker: bool,
     /// The name that the node must have.
     #[arg(long)]
     name: Option<String>,
@@ -173,7 +178,7 @@ pub(crate) fn add_node(arguments: AddNodeArguments) -> Result<(), Failure> {
     let request = AddNodeRequest {
         ttl_ms: u64::try_from(arguments.ttl.as_millis()).unwrap_or(u64::MAX),
         uses: arguments.uses,
-        spare_only: arguments.role == Role::Spare,
+        spare_only: arguments.worker || arguments.role == Role::Spare,
         name: arguments.name.unwrap_or_default(),
     };
     let reply = call(&arguments.target.data_dir, async |mut node| {
@@ -242,14 +247,21 @@ pub(crate) fn remove_node(arguments: RemoveNodeArguments) -> Result<(), Failure>
     };
     done(&arguments.target, async |mut node: Client| {
         Ok(node.remove_node(request).await?.into_inner())
-    })
+    })?;
+    advise(&arguments.target, false);
+    Ok(())
 }
 
 /// `quorate leave`
 pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
-    done(&arguments.target, async |mut node: Client| {
+    let is_drained = drain(&arguments.target)?;
+    let left = done(&arguments.target, async |mut node: Client| {
         Ok(node.leave(LeaveRequest {}).await?.into_inner())
-    })
+    });
+    if is_drained && left.is_err() {
+        say!("If this node is to stay, run `quorate kubectl uncordon NAME`.");
+    }
+    left
 }
 
 /// `quorate set-failure-domain`

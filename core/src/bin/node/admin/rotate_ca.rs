@@ -61,5 +61,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     done(&arguments.target, async |mut node: Client| {
         Ok(node.rotate_ca(request).await?.into_inner())
-    })
+    })?;
+    crate::kubernetes::commands::advise(&arguments.target, true);
+    Ok(())
 }

@@ -3,19 +3,43 @@
 use super::Answer;
 use crate::admin::client::call;
 use crate::exit::{Exit, Failure};
-use quorate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
+use crate::kubernetes;
+use quorate::proto::admin::{AvailabilityCode, KubernetesStatusReply, StatusReply, StatusRequest};
 use serde_json::json;
 use std::path::Path;
 use tonic::{Code, Status};
 
-pub(super) fn ask(data_dir: &Path) -> Result<Answer, Failure> {
-    let response = call(data_dir, async |mut node| {
-        Ok(node.status(StatusRequest {}).await)
+/// With `needs_kubernetes`, a Kubernetes that is not ready on this node is a refusal.
+pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Answer, Failure> {
+    let (response, kubernetes) = call(data_dir, async |mut node| {
+        let response = node.status(StatusRequest {}).await;
+        Ok((response, kubernetes::commands::status(&mut node).await))
     })?;
-    match response {
-        Ok(reply) => Ok(seen(&reply.into_inner())),
-        Err(status) if status.code() == Code::Unavailable => Ok(unseen(&status)),
-        Err(status) => Err(status.into()),
+    let mut answer = match response {
+        Ok(reply) => seen(&reply.into_inner()),
+        Err(status) if status.code() == Code::Unavailable => unseen(&status),
+        Err(status) => return Err(status.into()),
+    };
+    if let Some(kubernetes) = kubernetes {
+        add_kubernetes(&mut answer, &kubernetes);
+        if needs_kubernetes && !kubernetes.ready && answer.refusal.is_none() {
+            let message = "Kubernetes is not ready on this node";
+            answer.refusal = Some(Failure::new(Exit::Unreachable, message));
+        }
+    }
+    Ok(answer)
+}
+
+/// High availability also needs a second API server.
+fn add_kubernetes(answer: &mut Answer, kubernetes: &KubernetesStatusReply) {
+    answer.text = [answer.text.trim_end(), &kubernetes.text].join("\n");
+    answer.json["kubernetes"] = serde_json::from_str(&kubernetes.json).unwrap_or_default();
+    if kubernetes.api_servers_ready < 2 && answer.json["high_availability"] == true {
+        answer.text = answer
+            .text
+            .replace("high-availability: yes", "high-availability: no");
+        answer.json["high_availability"] = json!(false);
+        answer.json["availability"] = json!("available");
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
         value_name = "HOST:PORT"
     )]
     endpoints: Vec<String>,
-    /// Wait until the cluster accepts writes.
+    /// Wait until the cluster accepts writes, and until Kubernetes is ready on this node.
     #[arg(long)]
     wait_ready: bool,
     /// How long to wait: a number with s, m, h or d behind it.
@@ -71,7 +71,7 @@ enum Output {
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let ask = || {
         if arguments.endpoints.is_empty() {
-            local::ask(&arguments.target.data_dir)
+            local::ask(&arguments.target.data_dir, arguments.wait_ready)
         } else {
             remote::ask(&arguments.endpoints)
         }

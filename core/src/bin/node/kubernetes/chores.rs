@@ -1,0 +1,149 @@
+//! Changes the machine with `ip`, `nft` and `ctr`. Every function blocks.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use quorate::kubernetes::host::{Chore, Network};
+use quorate::kubernetes::{DNS_ADDRESS, RUNTIME_SOCKET};
+
+use super::programs::Programs;
+
+/// Marks our routes, so that no other route is ever deleted.
+const PROTOCOL: &str = "113";
+const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+
+pub(super) fn perform(programs: &Programs, chore: &Chore) -> Result<(), String> {
+    let tools = Tools(programs);
+    match chore {
+        Chore::SetNetwork(network) => tools.set_network(network),
+        Chore::PrepareRuntime => tools.prepare_runtime(),
+        Chore::RemovePods => tools.remove_pods(),
+        Chore::RemoveNetwork => tools.remove_network(),
+    }
+}
+
+struct Tools<'p>(&'p Programs);
+
+impl Tools<'_> {
+    /// Runs a program, and returns its output.
+    fn run(&self, name: &str, arguments: &[&str]) -> Result<String, String> {
+        let file = self
+            .0
+            .search(name)
+            .ok_or_else(|| format!("{name} is missing"))?;
+        let output = Command::new(file)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .output();
+        let output = output.map_err(|error| format!("{name} does not run: {error}"))?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
+        let (arguments, error) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+        Err(format!("`{name} {arguments}`: {}", error.trim()))
+    }
+
+    /// Runs `ip` with the words of `line`.
+    fn ip(&self, line: &str) -> Result<String, String> {
+        self.run("ip", &Vec::from_iter(line.split(' ')))
+    }
+
+    fn ctr(&self, arguments: &[&str]) -> Result<String, String> {
+        let timeouts = ["--connect-timeout", "1s", "--timeout", "30s"];
+        let target = ["--address", RUNTIME_SOCKET, "--namespace", "k8s.io"];
+        self.run("ctr", &[&timeouts[..], &target[..], arguments].concat())
+    }
+
+    /// Tries every step, and returns the first error.
+    fn set_network(&self, network: &Network) -> Result<(), String> {
+        let address = self.ip(&format!("address replace {DNS_ADDRESS}/32 dev lo"));
+        let mut steps = vec![address.map(drop), enable("/proc/sys/net/ipv4/ip_forward")];
+        if let Some(own) = network.own {
+            if !Path::new(BRIDGE_FILTER).exists() {
+                // The next step reports that the module is missing.
+                let _ = self.run("modprobe", &["br_netfilter"]);
+            }
+            // Without it a pod cannot reach a Service whose pod is on the same bridge.
+            steps.push(enable(BRIDGE_FILTER));
+            let rules = format!(
+                "add table ip quorate; flush table ip quorate; \
+                 add chain ip quorate outbound {{ type nat hook postrouting priority 100; }}; \
+                 add rule ip quorate outbound ip saddr {own} ip daddr != {} masquerade",
+                network.pod_range
+            );
+            steps.push(self.run("nft", &[&rules]).map(drop));
+        }
+        let wanted = network.routes.iter().map(|(subnet, _)| subnet.to_string());
+        steps.push(self.remove_routes(&wanted.collect::<Vec<_>>()));
+        for (subnet, via) in &network.routes {
+            let set = self.ip(&format!(
+                "route replace {subnet} via {via} proto {PROTOCOL}"
+            ));
+            steps.push(set.map(drop).map_err(|error| {
+                format!("{error}. All machines must share a layer-2 network, unless the cluster has --pod-network none")
+            }));
+        }
+        steps.into_iter().collect()
+    }
+
+    fn remove_routes(&self, kept: &[String]) -> Result<(), String> {
+        let routes = self.ip(&format!("-4 route show proto {PROTOCOL}"))?;
+        for subnet in routes.lines().filter_map(|line| line.split(' ').next()) {
+            if !kept.iter().any(|kept| kept == subnet) {
+                self.ip(&format!("route delete {subnet} proto {PROTOCOL}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn prepare_runtime(&self) -> Result<(), String> {
+        if !Path::new(RUNTIME_SOCKET).exists() {
+            return Err("containerd does not listen yet".to_owned());
+        }
+        self.ctr(&["version"])?;
+        if let Some(archive) = self.0.pause_archive() {
+            self.ctr(&["images", "import", &archive.to_string_lossy()])?;
+            // The kubelet must not collect the image. The name may lack its registry, and newer
+            // versions of containerd pin the image by themselves, so a failure is no error.
+            let pinned = "io.cri-containerd.pinned=pinned";
+            let _ = self.ctr(&["images", "label", &self.0.pause_image(), pinned]);
+        }
+        Ok(())
+    }
+
+    fn remove_pods(&self) -> Result<(), String> {
+        let mut outcome = Ok(());
+        for task in self.ctr(&["tasks", "list", "--quiet"])?.lines() {
+            let removed = self.ctr(&["tasks", "delete", "--force", task]);
+            // containerd deletes the task of a killed container by itself, and may be faster.
+            let removed = removed
+                .map(drop)
+                .or_else(|error| match error.contains("not found") {
+                    true => Ok(()),
+                    false => Err(error),
+                });
+            outcome = outcome.and(removed);
+        }
+        outcome
+    }
+
+    fn remove_network(&self) -> Result<(), String> {
+        // Each of these may not exist.
+        let _ = self.ip(&format!("address delete {DNS_ADDRESS}/32 dev lo"));
+        let _ = self.ip("link delete cni0");
+        let _ = fs::remove_dir_all("/run/quorate-cni");
+        for table in ["ip quorate", "ip kube-proxy", "ip6 kube-proxy"] {
+            let _ = self.run("nft", &[&format!("delete table {table}")]);
+        }
+        self.remove_routes(&[])
+    }
+}
+
+/// Sets a kernel setting of the network to 1.
+fn enable(setting: &str) -> Result<(), String> {
+    if fs::read_to_string(setting).is_ok_and(|value| value.trim() == "1") {
+        return Ok(());
+    }
+    fs::write(setting, "1").map_err(|error| format!("cannot set {setting}: {error}"))
+}

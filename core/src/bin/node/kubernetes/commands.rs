@@ -1,0 +1,137 @@
+//! `quorate kubectl`, `kubeconfig` and `rotate-kubernetes-keys`, and what other commands add for
+//! Kubernetes.
+
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use clap::Args;
+use quorate::kubernetes::{ADMIN_CONFIG, REMOTE_CONFIG};
+use quorate::proto::admin::{
+    DrainRequest, KubernetesStatusReply, KubernetesStatusRequest, RotateKubernetesKeysRequest,
+};
+use quorate::storage::data_dir::KUBERNETES;
+use tonic::Code;
+
+use super::KUBECTL_LINK;
+use super::programs::Programs;
+use crate::admin::client::{Client, call};
+use crate::admin::commands::Target;
+use crate::exit::{Context, Exit, Failure};
+use crate::print::{self, say};
+
+/// The long help of `quorate kubeconfig`.
+pub(crate) const ABOUT_KUBECONFIG: &str = "\
+Print a kubeconfig with all rights, and with a context for each API server.
+
+It holds a private key, so treat it as a password. It is valid for more than three months, and \
+only while this node is a member.";
+
+/// The long help of `quorate rotate-kubernetes-keys`.
+pub(crate) const ABOUT_ROTATE: &str = "\
+Replace the CAs of Kubernetes and its key for service accounts, as after the theft of a machine.
+
+Remove the stolen member and run `quorate rotate-ca --now` first. The old keys are void at once. \
+Each member restarts its programs, so the API is away for a moment. Pods keep running, but those \
+that use the API must be restarted.";
+
+/// `quorate kubectl`
+#[derive(Debug, Args)]
+pub(crate) struct KubectlArguments {
+    #[command(flatten)]
+    target: Target,
+    /// The arguments of kubectl.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<OsString>,
+}
+
+/// Reads a kubeconfig that the node keeps up to date.
+fn read_config(file: &Path) -> Result<String, Failure> {
+    let shown = file.display();
+    std::fs::read_to_string(file).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => Failure::new(
+            Exit::Unreachable,
+            format!(
+                "{shown} does not exist. Run this on a control plane of a cluster that was started with --kubernetes, after `quorate status --wait-ready`. Name its directory with --data-dir"
+            ),
+        ),
+        _ => Failure::new(Exit::Failed, format!("reading {shown}: {error}")),
+    })
+}
+
+/// `quorate kubectl`: becomes kubectl, and returns only with an error.
+pub(crate) fn kubectl(arguments: &KubectlArguments) -> Result<(), Failure> {
+    let directory = arguments.target.data_dir.join(KUBERNETES);
+    let config = directory.join(ADMIN_CONFIG);
+    read_config(&config)?;
+    let linked = Some(directory.join(KUBECTL_LINK)).filter(|link| link.is_file());
+    let kubectl = linked.or_else(|| Programs::new(None, &directory).search("kubectl"));
+    let kubectl = kubectl.ok_or_else(|| Failure::new(Exit::Failed, "kubectl is not in PATH"))?;
+    let mut command = Command::new(&kubectl);
+    let error = command
+        .args(&arguments.arguments)
+        .env("KUBECONFIG", config)
+        .exec();
+    Err(error).context(Exit::Failed, kubectl.display())
+}
+
+/// `quorate kubeconfig`
+pub(crate) fn kubeconfig(target: &Target) -> Result<(), Failure> {
+    let file = target.data_dir.join(KUBERNETES).join(REMOTE_CONFIG);
+    print::text(&read_config(&file)?);
+    Ok(())
+}
+
+/// `quorate rotate-kubernetes-keys`
+pub(crate) fn rotate_keys(target: &Target) -> Result<(), Failure> {
+    let done = call(&target.data_dir, async |mut node| {
+        Ok(node
+            .rotate_kubernetes_keys(RotateKubernetesKeysRequest {})
+            .await?)
+    })?;
+    say!("{}", done.into_inner().text);
+    Ok(())
+}
+
+/// The state of Kubernetes. `None` if the node does not run it.
+pub(crate) async fn status(node: &mut Client) -> Option<KubernetesStatusReply> {
+    let reply = node.kubernetes_status(KubernetesStatusRequest {}).await;
+    reply.ok().map(tonic::Response::into_inner)
+}
+
+/// Drains this member's Node, if it has one. Returns whether it has.
+pub(crate) fn drain(target: &Target) -> Result<bool, Failure> {
+    let text = call(&target.data_dir, async |mut node| {
+        match node.drain(DrainRequest {}).await {
+            Ok(done) => Ok(done.into_inner().text),
+            // The node does not run Kubernetes.
+            Err(status) if status.code() == Code::Unavailable => Ok(String::new()),
+            Err(status) => Err(status.into()),
+        }
+    })?;
+    if !text.is_empty() {
+        say!("{text}");
+    }
+    Ok(!text.is_empty())
+}
+
+/// Says what is left to do for Kubernetes after a removal or a rotation of the CAs.
+pub(crate) fn advise(target: &Target, has_rotated: bool) {
+    let state = call(&target.data_dir, async |mut node| {
+        Ok(status(&mut node).await)
+    });
+    match state.ok().flatten() {
+        Some(state) if state.keys_exposed => say!(
+            "A removed control plane knows the keys of Kubernetes. If its disk is not safe, run `quorate rotate-ca --now` \
+             unless you just did, and then `quorate rotate-kubernetes-keys`."
+        ),
+        Some(_) if has_rotated => {
+            say!(
+                "The keys of Kubernetes are unchanged. `quorate rotate-kubernetes-keys` replaces them."
+            );
+        }
+        _ => {}
+    }
+}

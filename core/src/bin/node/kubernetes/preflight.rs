@@ -1,0 +1,319 @@
+//! Checks the settings of Kubernetes and the machine, and names every error at once. It changes
+//! nothing.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::path::{Path, PathBuf};
+
+use quorate::join::identity_files::IdentityFiles;
+use quorate::join::line::KubernetesHint;
+use quorate::kubernetes::{HEALTH_PORT, KUBELET_PORT, Local, Pods};
+use quorate::proto::store::{Kubernetes, KubernetesSettings, Seat};
+use quorate::runtime;
+use quorate::runtime::tokio::socket_path;
+use quorate::state::kubernetes::{Ranges, check_name, check_versions};
+use quorate::storage::data_dir::KUBERNETES;
+use quorate::tls::PeerIdentity;
+
+use super::programs::Programs;
+use super::{Checked, PodNetwork, RunsPods, Timers, machine};
+use crate::config::{Config, DEFAULT_DATA_DIR};
+use crate::exit::{Context, Exit, Failure};
+use crate::settings::Settings;
+
+const DEFAULT_API_PORT: u16 = 6443;
+const DEFAULT_POD_RANGE: &str = "10.244.0.0/16";
+const DEFAULT_SERVICE_RANGE: &str = "10.96.0.0/16";
+/// The ports of kube-proxy's metrics and health pages.
+const PROXY_PORTS: [u16; 2] = [10249, 10256];
+
+/// What `quorate join` knows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Joining {
+    pub(crate) hint: Option<KubernetesHint>,
+    pub(crate) is_worker: bool,
+}
+
+/// What the join line or the data directory says about the cluster and this member.
+#[derive(Default)]
+struct Known {
+    /// `None` if the cluster has no Kubernetes, or does not exist.
+    hint: Option<KubernetesHint>,
+    settings: Option<KubernetesSettings>,
+    seat: Option<Seat>,
+    is_worker: bool,
+}
+
+impl Known {
+    /// Reads the data directory. A damaged one is reported when the node starts.
+    fn stored(data_dir: &Path) -> Option<Self> {
+        let kept = IdentityFiles::new(runtime::disk(), data_dir)
+            .read()
+            .ok()??;
+        let me = PeerIdentity::from_certificate(kept.credentials.certificate())
+            .ok()?
+            .node;
+        let hint = kept.view.kubernetes.as_ref().map(KubernetesHint::of);
+        let Kubernetes {
+            settings, seats, ..
+        } = kept.view.kubernetes.unwrap_or_default();
+        Some(Self {
+            hint,
+            settings,
+            seat: seats.into_iter().find(|seat| seat.node == me.0),
+            is_worker: kept.view.members.get(&me).is_some_and(|row| row.spare_only),
+        })
+    }
+}
+
+/// Checks all settings of a node. It runs Kubernetes if `--kubernetes` says so or its cluster does.
+pub(crate) fn configure(
+    mut settings: Settings,
+    joining: Option<Joining>,
+) -> Result<(Config, Option<Checked>), Failure> {
+    let data_dir = settings.data_dir.clone();
+    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR));
+    let known = match joining {
+        Some(Joining { hint, is_worker }) => Known {
+            hint,
+            is_worker,
+            ..Known::default()
+        },
+        None => Known::stored(&data_dir).unwrap_or_default(),
+    };
+    let refuse = |message: &str| Err(Failure::new(Exit::Usage, message));
+    match (settings.kubernetes, known.hint, joining) {
+        (Some(true), None, Some(_)) => {
+            return refuse(
+                "--kubernetes: the cluster of this line has none. Restart a member with --kubernetes, and run add-node again",
+            );
+        }
+        (Some(true), ..) | (None, Some(_), _) => {}
+        _ if settings.kubernetes.is_none() && is_described(&settings) => {
+            return refuse("the settings of Kubernetes need --kubernetes");
+        }
+        _ => return Ok((Config::check(settings)?, None)),
+    }
+    let directory = std::path::absolute(data_dir.join(KUBERNETES));
+    let directory = directory.context(Exit::Usage, "--data-dir")?;
+    let socket = match settings.listen_client.as_deref().map(socket_path) {
+        None => directory.join("store.socket"),
+        Some(Some(path)) => std::path::absolute(path).context(Exit::Usage, "--listen-client")?,
+        Some(None) => {
+            return refuse(
+                "--listen-client: with Kubernetes the store listens only on a Unix socket, because a port would show all Secrets to every pod in the machine's network. Leave the flag out, or give unix:PATH",
+            );
+        }
+    };
+    settings.listen_client = Some(format!("unix:{}", socket.display()));
+    let config = Config::check(settings.clone())?;
+    let mut preflight = Preflight {
+        programs: Programs::new(settings.kubernetes_dir.as_deref(), &directory),
+        settings,
+        known,
+        errors: Vec::new(),
+    };
+    let local = preflight.local(directory, &socket, joining.is_some());
+    if let Err(error) = check_name(&config.node.name) {
+        preflight.errors.push(format!("--name {error}"));
+    }
+    let address = local.address(&config.node.advertise_peer);
+    preflight.check_address(&local, address);
+    let is_only_ports = preflight.errors.is_empty();
+    let is_busy = preflight.check_ports(&local, address);
+    let Preflight {
+        programs, errors, ..
+    } = preflight;
+    match errors.is_empty() {
+        true => Ok((config, Some(Checked { local, programs }))),
+        false if is_only_ports && is_busy => {
+            Err(Failure::new(Exit::InUse, errors.join("\n       ")))
+        }
+        false => Err(Failure::usage(&errors)),
+    }
+}
+
+/// Whether a setting was given that has no effect without Kubernetes.
+fn is_described(settings: &Settings) -> bool {
+    settings.pods.is_some()
+        || settings.node_ip.is_some()
+        || settings.api_port.is_some()
+        || cluster_settings(settings, usual_settings()) != usual_settings()
+}
+
+fn usual_settings() -> KubernetesSettings {
+    KubernetesSettings {
+        pod_range: DEFAULT_POD_RANGE.to_owned(),
+        service_range: DEFAULT_SERVICE_RANGE.to_owned(),
+        ..KubernetesSettings::default()
+    }
+}
+
+/// The cluster's settings as typed. Those that were not typed come from `rest`.
+fn cluster_settings(typed: &Settings, rest: KubernetesSettings) -> KubernetesSettings {
+    let (timers, network) = (typed.kubernetes_timers, typed.pod_network);
+    KubernetesSettings {
+        pod_range: typed.pod_range.clone().unwrap_or(rest.pod_range),
+        service_range: typed.service_range.clone().unwrap_or(rest.service_range),
+        upstream_timers: timers.map_or(rest.upstream_timers, |it| it == Timers::Upstream),
+        foreign_network: network.map_or(rest.foreign_network, |it| it == PodNetwork::None),
+        api_names: typed.api_names.clone().unwrap_or(rest.api_names),
+    }
+}
+
+/// The checks in progress.
+struct Preflight {
+    settings: Settings,
+    known: Known,
+    programs: Programs,
+    errors: Vec<String>,
+}
+
+impl Preflight {
+    fn local(&mut self, directory: PathBuf, socket: &Path, is_joining: bool) -> Local {
+        let cluster = self.cluster();
+        let Known {
+            hint,
+            seat,
+            is_worker,
+            ..
+        } = self.known;
+        let typed = self.settings.pods.map(|pods| pods == RunsPods::Yes);
+        let before = seat.map(|seat| seat.kubelet_minor != 0);
+        let usual = is_worker || hint.is_none_or(|hint| hint.has_pods);
+        let has_pods = typed.or(before).unwrap_or(usual);
+        if is_worker && !has_pods {
+            self.errors
+                .push("a worker with --pods no would run nothing".to_owned());
+        }
+        if !is_worker {
+            self.programs.require_control_plane();
+        }
+        let mut pods = has_pods.then(|| self.pods());
+        self.errors.extend(self.programs.complaint());
+        if has_pods && !is_worker && !self.errors.is_empty() {
+            let advice = "with --pods no only the control plane runs, which needs neither root nor containerd";
+            self.errors.push(advice.to_owned());
+        }
+        let api = self.version(&[
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+        ]);
+        let kubelet = self.version(&["kubelet", "kube-proxy"]);
+        let minor = |version: &Option<(String, u32)>| version.as_ref().map_or(0, |it| it.1);
+        let own = Seat {
+            node: 1,
+            api_minor: minor(&api),
+            kubelet_minor: minor(&kubelet),
+            ..Seat::default()
+        };
+        // The view in a data directory may be older than an upgrade. The cluster judges a member.
+        let others = Seat {
+            api_minor: hint.filter(|_| is_joining).map_or(0, |hint| hint.api_minor),
+            ..Seat::default()
+        };
+        self.errors.extend(check_versions(&[others], &own).err());
+        if let Some(pods) = &mut pods {
+            pods.minor = own.kubelet_minor;
+        }
+        let port_before = seat.and_then(|seat| u16::try_from(seat.api_port).ok());
+        let api_port = self
+            .settings
+            .api_port
+            .or(port_before)
+            .unwrap_or(DEFAULT_API_PORT);
+        if api_port == 0 || api_port == u16::MAX {
+            self.errors.push("--api-port is 1 to 65534".to_owned());
+        }
+        Local {
+            directory,
+            store: format!("unix://{}", socket.display()),
+            enable: Some(cluster).filter(|_| !is_joining),
+            node_ip: self.settings.node_ip,
+            machine_ip: machine::address(),
+            api_port,
+            api_minor: own.api_minor,
+            version: api.or(kubelet).map_or_else(String::new, |it| it.0),
+            pods,
+        }
+    }
+
+    fn cluster(&mut self) -> KubernetesSettings {
+        let stored = self.known.settings.clone();
+        let rest = stored.clone().unwrap_or_else(usual_settings);
+        let cluster = cluster_settings(&self.settings, rest);
+        if stored.is_some_and(|stored| stored != cluster) {
+            let error = "--pod-range, --service-range, --pod-network, --kubernetes-timers and --api-names cannot change after the first start: leave them out";
+            self.errors.push(error.to_owned());
+        }
+        self.errors.extend(Ranges::of(&cluster).err());
+        let names = cluster.api_names.iter();
+        let wrong = names.filter_map(|name| check_name(name).err());
+        self.errors
+            .extend(wrong.map(|error| format!("--api-names {error}")));
+        cluster
+    }
+
+    fn pods(&mut self) -> Pods {
+        if !rustix::process::geteuid().is_root() {
+            self.errors
+                .push("pods need root: run this command with sudo".to_owned());
+        }
+        self.programs.require_pods();
+        Pods {
+            minor: 0,
+            plugins: self.programs.require_plugins().unwrap_or_default(),
+            pause_image: self.programs.pause_image(),
+            has_systemd: machine::has_systemd(),
+            is_confined: machine::is_confined(),
+            resolver: machine::resolver(),
+        }
+    }
+
+    fn version(&mut self, names: &[&str]) -> Option<(String, u32)> {
+        self.programs.version(names).unwrap_or_else(|error| {
+            self.errors.push(error);
+            None
+        })
+    }
+
+    fn check_address(&mut self, local: &Local, address: Ipv4Addr) {
+        if local.pods.is_some() && address.is_loopback() {
+            let error = "pods need an IPv4 address of this machine that is not loopback, and none was found: give --node-ip";
+            self.errors.push(error.to_owned());
+        }
+        if let Some(Ok(ranges)) = local.enable.as_ref().map(Ranges::of) {
+            self.errors.extend(ranges.exclude(address).err());
+        }
+    }
+
+    /// Returns whether a port is in use.
+    fn check_ports(&mut self, local: &Local, address: Ipv4Addr) -> bool {
+        let way_out = "stop the program that has it, or choose two other ports with --api-port";
+        let mut ports = vec![(local.balancer(), way_out)];
+        if !self.known.is_worker {
+            ports.push((SocketAddrV4::new(address, local.api_port), way_out));
+        }
+        if local.pods.is_some() {
+            let way_out = "stop the other kubelet or kube-proxy, or give --pods no";
+            for port in [KUBELET_PORT, HEALTH_PORT].into_iter().chain(PROXY_PORTS) {
+                ports.push((SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port), way_out));
+            }
+        }
+        let mut is_busy = false;
+        for (port, way_out) in ports {
+            match TcpListener::bind(port) {
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                    is_busy = true;
+                    self.errors.push(format!("{port} is in use: {way_out}"));
+                }
+                Err(error) => self.errors.push(format!(
+                    "cannot listen on {port}: {error}. Check --node-ip and --api-port"
+                )),
+            }
+        }
+        is_busy
+    }
+}

@@ -1,0 +1,172 @@
+//! A supervised process, and its log file.
+//!
+//! A program must end with the node, or the next start would run it twice. Only the child can ask
+//! the kernel for that. So the node starts `quorate supervised`, which asks, and then becomes the
+//! program.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorate::kubernetes::host::{Process, Program};
+use rustix::fs::Mode;
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal, umask};
+
+use super::programs::Programs;
+use crate::exit::{Context, Exit, Failure};
+
+/// A log file of this size is moved to `NAME.log.1`.
+const LOG_BYTES: u64 = 8 << 20;
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The last line is looked for in this many bytes.
+const TAIL_BYTES: u64 = 1024;
+
+/// `quorate supervised`
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The process id of the node.
+    parent: u32,
+    /// The program's file.
+    program: PathBuf,
+    /// Its arguments.
+    #[arg(last = true)]
+    arguments: Vec<OsString>,
+}
+
+/// Becomes the program. Returns only with an error.
+pub(crate) fn become_program(arguments: &Arguments) -> Result<(), Failure> {
+    let asked = set_parent_process_death_signal(Some(Signal::KILL));
+    asked.context(Exit::Failed, "asking to end with the node")?;
+    if std::os::unix::process::parent_id() != arguments.parent {
+        return Err(Failure::new(Exit::Failed, "the node has ended"));
+    }
+    // The node creates only private files, but the files of pods must be readable in them.
+    umask(Mode::WGRP | Mode::WOTH);
+    let error = Command::new(&arguments.program)
+        .args(&arguments.arguments)
+        .exec();
+    Err(error).context(Exit::Failed, arguments.program.display())
+}
+
+/// A running program.
+pub(super) struct Child {
+    /// `None` only while this value is dropped.
+    child: Option<std::process::Child>,
+    log: PathBuf,
+    log_checked: Instant,
+}
+
+impl Child {
+    /// The kernel kills the program when the calling thread ends, so only a thread of the runtime
+    /// may call this, and no blocking job.
+    pub(super) fn start(
+        programs: &Programs,
+        program: Program,
+        arguments: &[String],
+        logs: &Path,
+    ) -> io::Result<Self> {
+        let file = programs
+            .found(program.name())
+            .ok_or(io::ErrorKind::NotFound)?;
+        fs::create_dir_all(logs)?;
+        let log = logs.join(format!("{program}.log"));
+        rotate_log(&log);
+        let output = OpenOptions::new().create(true).append(true).open(&log)?;
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .args(["supervised", &std::process::id().to_string()])
+            .arg(file)
+            .arg("--")
+            .args(arguments)
+            .env("PATH", programs.search_path())
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output)
+            // Ctrl-C then reaches only the node, which stops its programs.
+            .process_group(0);
+        for (name, _) in std::env::vars_os() {
+            let upper = name.to_string_lossy().to_uppercase();
+            // Only containerd calls the internet.
+            let is_proxy = upper.ends_with("_PROXY") && program != Program::Containerd;
+            if is_proxy || upper.starts_with("QUORATE_") || upper == "NOTIFY_SOCKET" {
+                command.env_remove(name);
+            }
+        }
+        Ok(Self {
+            child: Some(command.spawn()?),
+            log,
+            log_checked: Instant::now(),
+        })
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        // The id of a process that was waited for may be another's by now.
+        if let Some(child) = &mut self.child
+            && matches!(child.try_wait(), Ok(None))
+        {
+            let _ = kill_process(Pid::from_child(child), signal);
+        }
+    }
+}
+
+impl Process for Child {
+    fn terminate(&mut self) {
+        self.signal(Signal::TERM);
+    }
+
+    fn kill(&mut self) {
+        self.signal(Signal::KILL);
+    }
+
+    fn ended(&mut self) -> Option<String> {
+        let Some(status) = self.child.as_mut()?.try_wait().ok()? else {
+            if self.log_checked.elapsed() >= LOG_INTERVAL {
+                self.log_checked = Instant::now();
+                let log = self.log.clone();
+                drop(tokio::task::spawn_blocking(move || rotate_log(&log)));
+            }
+            return None;
+        };
+        let line = last_line(&self.log).unwrap_or_default();
+        Some(format!(
+            "{status}; {} ends with: {line}",
+            self.log.display()
+        ))
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        self.kill();
+        // A process may take long to end, and the runtime's thread must not wait for that.
+        if let Some(mut child) = self.child.take()
+            && matches!(child.try_wait(), Ok(None))
+        {
+            drop(std::thread::Builder::new().spawn(move || child.wait()));
+        }
+    }
+}
+
+/// Copies and truncates a large log, because its program keeps the file open.
+fn rotate_log(log: &Path) {
+    if fs::metadata(log).is_ok_and(|found| found.len() >= LOG_BYTES) {
+        // On a full disk the copy fails, and the truncation matters more.
+        let _ = fs::copy(log, log.with_extension("log.1"));
+        let _ = File::create(log);
+    }
+}
+
+fn last_line(log: &Path) -> Option<String> {
+    let file = File::open(log).ok()?;
+    let from = file.metadata().ok()?.len().saturating_sub(TAIL_BYTES);
+    let mut tail = [0; TAIL_BYTES as usize];
+    let length = file.read_at(&mut tail, from).ok()?;
+    let text = String::from_utf8_lossy(&tail[..length]);
+    text.trim_end().lines().next_back().map(str::to_owned)
+}

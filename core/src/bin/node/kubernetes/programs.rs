@@ -1,0 +1,213 @@
+//! Finds the programs of Kubernetes. Nothing here downloads.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// A package, and the programs that it has.
+type Package = (&'static str, &'static [&'static str]);
+
+const CONTROL_PLANE: [Package; 2] = [
+    (
+        "kubernetes-server (conda-forge)",
+        &[
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+        ],
+    ),
+    ("kubernetes-client (conda-forge)", &["kubectl"]),
+];
+const PODS: [Package; 6] = [
+    ("kubernetes-node (conda-forge)", &["kubelet", "kube-proxy"]),
+    ("coredns (conda-forge)", &["coredns"]),
+    (
+        "containerd (Debian)",
+        &["containerd", "containerd-shim-runc-v2", "ctr"],
+    ),
+    ("runc (Debian)", &["runc"]),
+    ("nftables (Debian)", &["nft"]),
+    ("iproute2 (Debian)", &["ip"]),
+];
+const PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
+/// Where packages install the CNI plugins.
+const PLUGIN_FOLDERS: [&str; 3] = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"];
+const DEFAULT_PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
+
+/// The programs that were found, and where.
+#[derive(Debug)]
+pub(super) struct Programs {
+    /// The folders that are searched before `PATH`.
+    own: Vec<PathBuf>,
+    path: Vec<PathBuf>,
+    found: BTreeMap<&'static str, PathBuf>,
+    /// A line for each package with a missing program.
+    missing: Vec<String>,
+}
+
+impl Programs {
+    /// Searches in `chosen`, then in `bin` of the node's `directory`, then in `PATH`.
+    pub(super) fn new(chosen: Option<&Path>, directory: &Path) -> Self {
+        let own = chosen.map(Path::to_owned).into_iter();
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
+        let own = own.chain([directory.join("bin")]);
+        Self {
+            own: own.filter_map(|it| std::path::absolute(it).ok()).collect(),
+            path: path
+                .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
+                .collect(),
+            found: BTreeMap::new(),
+            missing: Vec::new(),
+        }
+    }
+
+    /// The first executable file of this name.
+    pub(super) fn search(&self, name: &str) -> Option<PathBuf> {
+        let folders = self.own.iter().chain(&self.path);
+        folders.map(|it| it.join(name)).find(|it| is_executable(it))
+    }
+
+    /// A program that was required and found.
+    pub(super) fn found(&self, name: &str) -> Option<&Path> {
+        self.found.get(name).map(PathBuf::as_path)
+    }
+
+    pub(super) fn require_control_plane(&mut self) {
+        self.require(&CONTROL_PLANE);
+    }
+
+    pub(super) fn require_pods(&mut self) {
+        self.require(&PODS);
+    }
+
+    fn require(&mut self, packages: &[Package]) {
+        for &(package, names) in packages {
+            let mut missing = Vec::new();
+            for &name in names {
+                match self.search(name) {
+                    Some(file) => drop(self.found.insert(name, file)),
+                    None => missing.push(name),
+                }
+            }
+            if !missing.is_empty() {
+                let line = format!("{}: in the package {package}", missing.join(", "));
+                self.missing.push(line);
+            }
+        }
+    }
+
+    /// The first folder that has all CNI plugins.
+    pub(super) fn require_plugins(&mut self) -> Option<PathBuf> {
+        let own = self.own.iter().map(|folder| folder.join("cni"));
+        let has_all = |it: &PathBuf| PLUGINS.iter().all(|name| is_executable(&it.join(name)));
+        let folder = own.chain(PLUGIN_FOLDERS.map(PathBuf::from)).find(has_all);
+        if folder.is_none() {
+            let names = PLUGINS.join(", cni/");
+            let package = "containernetworking-plugins (Debian)";
+            self.missing
+                .push(format!("cni/{names}: in the package {package}"));
+        }
+        folder
+    }
+
+    /// One message with all that is missing.
+    pub(super) fn complaint(&self) -> Option<String> {
+        let folders: Vec<_> = self.own.iter().map(|it| it.display().to_string()).collect();
+        (!self.missing.is_empty()).then(|| {
+            format!(
+                "these programs are neither in {} nor in PATH:\n         {}\n       \
+                 Install them, run `quorate kubernetes fetch`, or name their folder with --kubernetes-dir",
+                folders.join(" or "),
+                self.missing.join("\n         ")
+            )
+        })
+    }
+
+    /// The `PATH` of the programs. They call runc, the shim and nft by name.
+    pub(super) fn search_path(&self) -> OsString {
+        std::env::join_paths(self.own.iter().chain(&self.path)).unwrap_or_default()
+    }
+
+    /// The archive with the pause image.
+    pub(super) fn pause_archive(&self) -> Option<PathBuf> {
+        let mut files = self.own.iter().map(|folder| folder.join("pause.tar"));
+        files.find(|file| file.is_file())
+    }
+
+    /// The name of the pause image in the archive, or else in the public registry.
+    pub(super) fn pause_image(&self) -> String {
+        let archive = self.pause_archive().and_then(|it| std::fs::read(it).ok());
+        let name = archive.and_then(|bytes| pause_name(&String::from_utf8_lossy(&bytes)));
+        name.unwrap_or_else(|| DEFAULT_PAUSE_IMAGE.to_owned())
+    }
+
+    /// The version that these programs share, and its minor number. `None` if one is missing.
+    ///
+    /// # Errors
+    /// When a program does not run, or their minor versions differ.
+    pub(super) fn version(&self, names: &[&str]) -> Result<Option<(String, u32)>, String> {
+        let mut first: Option<(String, u32)> = None;
+        for name in names {
+            let Some(file) = self.found(name) else {
+                return Ok(None);
+            };
+            let shown = file.display();
+            let output = Command::new(file)
+                .arg("--version")
+                .stdin(Stdio::null())
+                .output();
+            let output = output.map_err(|error| format!("{shown} does not run: {error}"))?;
+            let version = parse_version(&String::from_utf8_lossy(&output.stdout));
+            let (text, minor) = version.ok_or_else(|| {
+                format!("`{shown} --version` names no version 1.x: use a released build")
+            })?;
+            let (other, expected) = first.get_or_insert_with(|| (text.clone(), minor));
+            if minor != *expected {
+                let leader = names[0];
+                return Err(format!(
+                    "{shown} is {text}, and {leader} is {other}: install both from one release"
+                ));
+            }
+        }
+        Ok(first)
+    }
+}
+
+fn is_executable(file: &Path) -> bool {
+    let found = std::fs::metadata(file);
+    found.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
+}
+
+/// Reads `Kubernetes v1.34.3`.
+fn parse_version(output: &str) -> Option<(String, u32)> {
+    let version = output.split_whitespace().last()?.trim_start_matches('v');
+    let minor = version.strip_prefix("1.")?.split('.').next()?.parse().ok();
+    Some((version.to_owned(), minor.filter(|minor| *minor != 0)?))
+}
+
+/// Finds the name in the manifest of an archive, which is not compressed.
+fn pause_name(archive: &str) -> Option<String> {
+    let keys = ["\"RepoTags\"", "\"io.containerd.image.name\""];
+    let values = keys.into_iter().flat_map(|key| archive.split(key).skip(1));
+    let mut names = values.filter_map(|rest| rest.split('"').nth(1));
+    names.find(|name| name.contains("pause")).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_and_image_names_are_read() {
+        assert_eq!(
+            parse_version("Kubernetes v1.34.3\n"),
+            Some(("1.34.3".to_owned(), 34))
+        );
+        assert_eq!(parse_version("Kubernetes v0.0.0-master"), None);
+        let manifest = r#"[{"RepoTags": ["a/box:1"]}, {"RepoTags":["a/pause:1"]}]"#;
+        assert_eq!(pause_name(manifest).as_deref(), Some("a/pause:1"));
+    }
+}

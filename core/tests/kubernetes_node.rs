@@ -1,0 +1,126 @@
+//! `quorate start --kubernetes` as a process, with shell scripts in place of the programs.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+/// A node, which is killed at the end of the test.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Writes the programs of a control plane, which end at once.
+fn install(folder: &Path, version: &str) {
+    fs::create_dir_all(folder).unwrap();
+    for name in [
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+        "kubectl",
+    ] {
+        let script = format!(
+            "#!/bin/sh\n[ \"$1\" = --version ] && echo Kubernetes v{version} && exit\necho no luck\nexit 3\n"
+        );
+        fs::write(folder.join(name), script).unwrap();
+        fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+}
+
+fn quorate(home: &Path, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(line.split(' ')).current_dir(home);
+    command.env_clear().env("PATH", home).stdin(Stdio::null());
+    command
+}
+
+fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
+}
+
+/// Flags for a peer port, an API port and the balancer's port after it, which were free just now.
+fn free_ports() -> String {
+    let any = || TcpListener::bind("127.0.0.1:0").unwrap();
+    loop {
+        let (peer, api) = (any(), any());
+        let (peer, port) = (peer.local_addr().unwrap(), api.local_addr().unwrap().port());
+        if port < u16::MAX && TcpListener::bind(("127.0.0.1", port + 1)).is_ok() {
+            return format!("--listen-peer {peer} --api-port {port}");
+        }
+    }
+}
+
+/// Repeats a command until its output has `wanted`, and returns that output.
+fn until(home: &Path, line: &str, wanted: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let said = text(&quorate(home, line).output().unwrap());
+        if said.contains(wanted) {
+            return said;
+        }
+        assert!(Instant::now() < deadline, "no {wanted:?} in: {said}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn all_bad_input_is_named_at_once_and_nothing_is_changed() {
+    let home = tempfile::tempdir().unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let line = format!(
+        "start --kubernetes --pods no --name Not_a_node --service-range 10.244.8.0/24 --api-port {port}"
+    );
+    let output = quorate(home.path(), &line).output().unwrap();
+    let said = text(&output);
+    for part in [
+        "kube-apiserver, kube-controller-manager, kube-scheduler: in the package",
+        "kubectl: in the package",
+        "--name \"Not_a_node\"",
+        "overlap",
+        "is in use",
+    ] {
+        assert!(said.contains(part), "no {part:?} in: {said}");
+    }
+    assert_eq!(output.status.code(), Some(2));
+    assert!(!home.path().join("quorate-data").exists());
+}
+
+#[test]
+fn joiner_gets_the_keys_and_failing_programs_do_not_end_the_store() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    install(&home.join("quorate-data/kubernetes/bin"), "1.34.3");
+    install(&home.join("near"), "1.35.0");
+    install(&home.join("far"), "1.36.0");
+    let run = |line: String| Running(quorate(home, &line).spawn().unwrap());
+    let _first = run(format!(
+        "start --kubernetes --pods no --name m1 {}",
+        free_ports()
+    ));
+    let invitation = until(home, "add-node", "quorate join ");
+    let join = invitation
+        .lines()
+        .find_map(|it| it.strip_prefix("quorate "));
+    let join = format!("{} --name m2 --data-dir m2 {}", join.unwrap(), free_ports());
+
+    let refused = quorate(home, &format!("{join} --kubernetes-dir far")).output();
+    assert!(text(&refused.unwrap()).contains("1.36 is too far from the cluster's 1.34"));
+    assert!(!home.join("m2").exists());
+
+    let _second = run(format!("{join} --kubernetes-dir near"));
+    let status = until(home, "status", "m2: kube-apiserver: has ended");
+    assert!(status.contains("kubernetes: 1.34.3 and 1.35.0, 0 of 2 API servers ready"));
+    assert!(status.contains("ends with: no luck"), "{status}");
+    assert!(quorate(home, "status").output().unwrap().status.success());
+    let key = |node: &str| fs::read(home.join(node).join("kubernetes/etc/accounts.key")).unwrap();
+    assert_eq!(key("quorate-data"), key("m2"));
+    until(home, "kubeconfig", "\"name\": \"m2\"");
+}
