@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = files![
     "leave-under-load",
     "one-line",
     "rotation",
+    "kubernetes",
     "addresses",
     "restarts",
     "leaders",

@@ -105,6 +105,8 @@ pub enum NotYet {
     MembersDiffer(HostId, HostId),
     /// A node does not write, for this reason.
     Problem(HostId, String),
+    /// The programs or the Nodes of Kubernetes are not as they should be, for this reason.
+    Kubernetes(String),
     /// A node is in a joint configuration.
     Joint(HostId),
     /// A node has not applied an entry that another node has applied.
@@ -148,6 +150,7 @@ impl fmt::Display for NotYet {
                 write!(f, "{one} and {other} know different members")
             }
             Self::Problem(host, why) => write!(f, "{host} does not write: {why}"),
+            Self::Kubernetes(reason) => write!(f, "Kubernetes: {reason}"),
             Self::Joint(host) => write!(f, "{host} is in a joint configuration"),
             Self::Behind {
                 host,

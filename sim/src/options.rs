@@ -60,6 +60,8 @@ pub struct Options {
     pub drift_per_million: i32,
     /// Whether the fault points of core strike.
     pub buggify: bool,
+    /// Whether each node supervises pretended programs of Kubernetes.
+    pub kubernetes: bool,
 }
 
 impl Options {
@@ -84,6 +86,7 @@ impl Options {
             fault_lasts: Duration::ZERO,
             drift_per_million: 0,
             buggify: false,
+            kubernetes: false,
         }
     }
 

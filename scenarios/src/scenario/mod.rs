@@ -113,6 +113,9 @@ pub struct Machines {
     /// The time of an fsync on all disks, in half of the runs.
     #[serde(with = "time", skip_serializing_if = "is_default")]
     pub sync: Duration,
+    /// Whether each node supervises pretended programs of Kubernetes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kubernetes: bool,
 }
 
 /// The lengths of the phases of a run, in simulated time.
@@ -240,6 +243,7 @@ impl Scenario {
             .faults
             .retain(|(kind, _)| !faults.except.contains(kind));
         options.draw_distance(cluster.round_trip, cluster.sync, seed);
+        options.kubernetes = cluster.kubernetes;
         options.domains = cluster.domains.unwrap_or(options.domains);
         options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);
         options.buggify = faults.points.unwrap_or(options.buggify);

@@ -50,6 +50,7 @@ impl Scenario {
             ("cluster.domains", cluster.domains != Some(0)),
             ("cluster.snapshot-every", cluster.snapshot_every.is_some()),
             ("cluster.keep", cluster.keep.is_some()),
+            ("cluster.kubernetes", cluster.kubernetes),
             ("faults.points", self.faults.points != Some(false)),
         ];
         match settings.into_iter().find(|(_, is_set)| *is_set) {

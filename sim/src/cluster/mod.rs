@@ -10,12 +10,13 @@
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
-//! `void_lines` tries lines that must admit nobody.
+//! `void_lines` tries lines that must admit nobody. `kubernetes` has pretended programs.
 
 mod difference;
 mod disaster;
 mod handles;
 mod intruding;
+mod kubernetes;
 mod members;
 mod memory;
 mod outage;
@@ -127,6 +128,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             let settings = Settings {
                 timing,
                 standbys: options.standbys,
+                kubernetes: options.kubernetes,
                 failure_domain: options.failure_domain(host),
             };
             world.plug(
@@ -351,6 +353,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let _ = self.world.heal();
         self.outages.clear();
         self.intruders.end();
+        let pretence = Arc::clone(&guard(&self.operator).pretence);
+        guard(&pretence).is_healed = true;
         self.unhealthy = Some(BTreeMap::new());
         for host in self.world.suspect().clone() {
             match self.refusal(host) {

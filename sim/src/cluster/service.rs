@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate::etcd::ApiSettings;
 use quorate::join::JoinLine;
+use quorate::kubernetes::Ending;
 use quorate::membership::Policy;
 use quorate::node::config::{ClientAccess, NodeConfig, Retention};
 use quorate::node::{Invitation, Node, NodeError, NodeHandle, Wipe, join};
@@ -21,6 +22,7 @@ use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;
 
 use super::disaster::Rescue;
+use super::kubernetes::{self, Pretence};
 use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
@@ -58,6 +60,8 @@ pub(super) struct Operator {
     pub(super) rescue: Option<(HostId, Rescue)>,
     /// How often the process of each machine has started.
     pub(super) starts: BTreeMap<HostId, u64>,
+    /// The programs of Kubernetes on all machines.
+    pub(super) pretence: Arc<Mutex<Pretence>>,
     /// How to tell a node that is up to stop.
     stops: BTreeMap<HostId, Arc<Notify>>,
 }
@@ -96,6 +100,7 @@ pub(super) enum NodeState {
 pub(super) struct Settings {
     pub(super) timing: Timing,
     pub(super) standbys: usize,
+    pub(super) kubernetes: bool,
     pub(super) failure_domain: String,
 }
 
@@ -124,6 +129,10 @@ pub(super) async fn run_service(
         match start_node(host, &settings, &operator).await {
             Ok(mut node) => {
                 guard(&registry).insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
+                let pretence = Arc::clone(&guard(&operator).pretence);
+                let supervised = settings
+                    .kubernetes
+                    .then(|| kubernetes::start(node.handle(), pretence));
                 if host == FIRST {
                     invite(&node, &operator).await;
                 }
@@ -136,6 +145,9 @@ pub(super) async fn run_service(
                     ),
                 }
                 guard(&operator).stops.remove(&host);
+                if let Some(supervised) = supervised {
+                    supervised.stop(Ending::Stopped).await;
+                }
                 node.stop().await;
             }
             Err(error) => show(&error),

@@ -208,6 +208,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.changes_done()?;
         let wanted = self.world.witness().highest_applied();
         converged(&self.status(), wanted)?;
+        self.kubernetes_converged()?;
         for NodeStatus {
             host, keeps_log, ..
         } in self.status()

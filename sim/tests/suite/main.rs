@@ -4,6 +4,7 @@
 //! Most tests run over both engines. `cluster`, `members`, `leases`, `watches`, `faults`,
 //! `timing`, `leaderless`, `intruders` and `damage` test whole clusters. `determinism` repeats
 //! runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
+//! `kubernetes` tests the supervisor of Kubernetes.
 
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ mod failed_sync;
 mod faults;
 mod intruders;
 mod journal;
+mod kubernetes;
 mod leaderless;
 mod leases;
 mod members;
