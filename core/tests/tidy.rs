@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 
 /// Folders whose content is generated, or left behind by a run.
 const SKIPPED: [&str; 5] = ["target", "generated", ".git", "quorate-data", "corpus"];
-const NODE_SOURCES: [&str; 4] = [
+const NODE_SOURCES: [&str; 5] = [
     "core/src",
     "core/base/src",
     "core/runtime/src",
+    "core/sql/src",
     "core/store/src",
 ];
 
@@ -333,7 +334,7 @@ fn the_store_does_not_wait() {
     let mut found = Vec::new();
     for source in sources()
         .iter()
-        .filter(|source| source.is_in("core/store/src") && source.is("rs"))
+        .filter(|source| source.is_in("core/store/src") || source.is_in("core/sql/src"))
     {
         found.extend(places(source, source.product_code(), &words));
     }
@@ -717,6 +718,7 @@ const ROOMS: [&str; 19] = [
     "metrics",
     "event",
     "runtime",
+    "sql",
     "storage",
     "bbolt",
     "state",
@@ -736,6 +738,9 @@ const ROOMS: [&str; 19] = [
 fn room(path: &str) -> Option<&str> {
     if path.starts_with("core/runtime/src/") {
         return Some("runtime");
+    }
+    if path.starts_with("core/sql/src/") {
+        return Some("sql");
     }
     let mut folders = NODE_SOURCES.iter();
     let inside = folders.find_map(|folder| path.strip_prefix(folder)?.strip_prefix('/'))?;

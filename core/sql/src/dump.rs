@@ -1,0 +1,134 @@
+//! All databases in pieces, for snapshots, backups and digests.
+
+use prost::Message as _;
+use quorate_base::proto::store::{SqlDatabase, SqlPage, SqlPiece};
+use rusqlite::{Connection, params};
+
+use crate::pages::PAGE_BYTES;
+use crate::store;
+
+/// The most pages in a piece. They fit one message of a snapshot.
+const PIECE_PAGES: u32 = 48;
+
+/// What a dump holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// All that a replica needs to apply the next entry.
+    ///
+    /// Staged pages that a later entry has dropped meanwhile are missing. The receiver applies that
+    /// entry too, and no reader sees such pages.
+    Replica,
+    /// What clients see, with all versions at 0, so that it fits any log.
+    Content,
+}
+
+/// The databases at one applied entry, read in many short transactions. Its owner holds a
+/// [`Pin`](crate::Pin) that is older than the dump.
+#[derive(Clone, Debug)]
+pub struct Dump {
+    databases: Vec<SqlDatabase>,
+    applied: u64,
+    /// The place in `databases` of the one that is being read.
+    place: usize,
+    /// The page and the log index of its last row that was read. `None` before its first piece.
+    last: Option<(u32, i64)>,
+}
+
+impl Dump {
+    /// Begins a dump, inside a transaction of `store` that sees the log up to `applied`.
+    pub fn new(store: &Connection, applied: u64) -> rusqlite::Result<Self> {
+        Ok(Self {
+            databases: store::databases(store)?,
+            applied,
+            place: 0,
+            last: None,
+        })
+    }
+
+    /// The databases.
+    #[must_use]
+    pub fn databases(&self) -> &[SqlDatabase] {
+        &self.databases
+    }
+
+    /// Begins again with the first piece.
+    pub fn rewind(&mut self) {
+        (self.place, self.last) = (0, None);
+    }
+
+    /// Reads the next piece; `None` after the last.
+    pub fn next_piece(
+        &mut self,
+        store: &Connection,
+        scope: Scope,
+    ) -> rusqlite::Result<Option<SqlPiece>> {
+        let Some(database) = self.databases.get(self.place) else {
+            return Ok(None);
+        };
+        let mut statement = store.prepare_cached(
+            "SELECT page, since, body FROM sql_pages AS this
+            WHERE db = ?1 AND (page, since) > (?2, ?3) AND since <= ?4 AND (since > ?5 OR page <= ?6
+                AND since = (SELECT max(since) FROM sql_pages WHERE db = ?1 AND page = this.page AND since <= ?5))
+            ORDER BY page, since LIMIT ?7",
+        )?;
+        let newest = match scope {
+            Scope::Replica => self.applied,
+            Scope::Content => database.version,
+        };
+        let (page, since) = self.last.unwrap_or((0, 0));
+        let bounds = params![
+            database.id.cast_signed(),
+            page,
+            since,
+            newest.cast_signed(),
+            database.version.cast_signed(),
+            database.pages,
+            PIECE_PAGES
+        ];
+        let pages = statement.query_map(bounds, |row| {
+            Ok(SqlPage {
+                database_id: database.id,
+                page: row.get(0)?,
+                since: row.get::<_, i64>(1)?.cast_unsigned(),
+                body: row.get::<_, Vec<u8>>(2)?.into(),
+            })
+        })?;
+        let mut piece = SqlPiece {
+            databases: Vec::from_iter(self.last.is_none().then(|| database.clone())),
+            pages: pages.collect::<Result<_, _>>()?,
+        };
+        let full = piece.pages.get(PIECE_PAGES as usize - 1);
+        self.last = full.map(|last| (last.page, last.since.cast_signed()));
+        self.place += usize::from(self.last.is_none());
+        if scope == Scope::Content {
+            for page in &mut piece.pages {
+                page.since = 0;
+            }
+            for database in &mut piece.databases {
+                (database.version, database.change_id, database.staged) = (0, 0, None);
+            }
+        }
+        Ok(Some(piece))
+    }
+}
+
+/// Writes a piece into the tables with this prefix. Returns false, and writes nothing, if no dump
+/// has such a piece.
+pub fn load(store: &Connection, prefix: &str, piece: &SqlPiece) -> rusqlite::Result<bool> {
+    let is_page = |page: &SqlPage| page.page > 0 && page.body.len() == PAGE_BYTES;
+    let is_named = |database: &SqlDatabase| store::is_name(&database.name);
+    if !piece.pages.iter().all(is_page) || !piece.databases.iter().all(is_named) {
+        return Ok(false);
+    }
+    for database in &piece.databases {
+        let sql = format!("REPLACE INTO {prefix}sql_databases VALUES (?1, ?2)");
+        store.execute(&sql, params![database.name, database.encode_to_vec()])?;
+    }
+    let sql = format!("REPLACE INTO {prefix}sql_pages VALUES (?1, ?2, ?3, ?4)");
+    let mut insert = store.prepare(&sql)?;
+    for page in &piece.pages {
+        let (id, since) = (page.database_id.cast_signed(), page.since.cast_signed());
+        insert.execute(params![id, page.page, since, &page.body[..]])?;
+    }
+    Ok(true)
+}

@@ -1,0 +1,41 @@
+//! The synchronous half of the SQL databases. `core/docs/sql.md` has the design and the guarantees.
+//!
+//! A database is a sequence of SQLite's pages. The leader runs statements on an overlay, which
+//! keeps all writes in memory. The log carries the changed bytes, and every node patches its pages.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `pages` | a database as pages, and layers of changed pages over it |
+//! | `patch` | the changed bytes of a page, and the parts of a change |
+//! | `store` | the tables that hold all pages, and the commands that change them |
+//! | `pins` | keeps old pages for their readers |
+//! | `dump` | all databases in pieces, for snapshots and backups |
+//! | `file` | a database as a plain SQLite file |
+//! | `overlay`, `vfs` | the files that SQLite sees, and the functions by which it sees them |
+//! | `session` | one client's connection |
+//! | `authorizer`, `limits` | what a client may do, and how much |
+//! | `script` | splits SQL into statements, and says what each needs |
+//! | `hrana` | the messages of libSQL's protocol |
+//! | `error` | errors for clients |
+
+mod authorizer;
+mod dump;
+mod error;
+pub mod file;
+pub mod hrana;
+mod limits;
+mod overlay;
+mod pages;
+pub mod patch;
+mod pins;
+pub mod script;
+mod session;
+pub mod store;
+mod vfs;
+
+pub use dump::{Dump, Scope, load};
+pub use error::SqlError;
+pub use limits::Limits;
+pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
+pub use pins::{Pin, Pins};
+pub use session::{Mode, Session};

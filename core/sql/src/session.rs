@@ -1,0 +1,313 @@
+//! One client's connection to a database.
+//!
+//! The owner gives the session a base with [`Session::begin`], runs statements until SQLite is in
+//! autocommit mode again, and takes the changes with [`Session::end`].
+//!
+//! SQLite keeps its page cache while the database's change counter stays the same. Two different
+//! commits on one base have the same counter. So a session has to be dropped when its changes, or
+//! changes in its base, are not known to be committed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use rusqlite::config::DbConfig;
+use rusqlite::fallible_iterator::FallibleIterator as _;
+use rusqlite::hooks::{AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::{Batch, Connection, OpenFlags, OptionalExtension as _};
+
+use crate::authorizer;
+use crate::error::SqlError;
+use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weight};
+use crate::limits::Limits;
+use crate::overlay::Overlay;
+use crate::pages::{Layer, Pages};
+use crate::vfs::OverlayVfs;
+
+/// SQLite reports its progress after this many steps.
+const STEPS_PER_REPORT: u16 = 1000;
+
+/// The limits of SQLite that are lower than its defaults.
+const SQLITE_LIMITS: [(Limit, i32); 7] = [
+    (Limit::SQLITE_LIMIT_LENGTH, 1 << 20),
+    (Limit::SQLITE_LIMIT_SQL_LENGTH, 1 << 20),
+    (Limit::SQLITE_LIMIT_COLUMN, 500),
+    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 200),
+    (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 50),
+    (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 1000),
+    (Limit::SQLITE_LIMIT_ATTACHED, 0),
+];
+
+/// Creates the table of transaction ids at their first use, and forgets those older than a day.
+const PREPARE_IDS: &str = "
+    CREATE TABLE IF NOT EXISTS _quorate_transactions (
+        id TEXT PRIMARY KEY, committed INTEGER NOT NULL, at INTEGER NOT NULL
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS _quorate_transactions_at ON _quorate_transactions (at);
+    DELETE FROM _quorate_transactions WHERE id IN
+        (SELECT id FROM _quorate_transactions WHERE at < unixepoch() - 86400 LIMIT 8)";
+
+/// What a transaction may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// A statement that would write fails with `SQLITE_READONLY` before it runs.
+    Read,
+    /// Everything.
+    Write,
+}
+
+/// What the session shares with SQLite's callbacks.
+#[derive(Default)]
+struct Hooks {
+    steps: AtomicU64,
+    /// Set while the session runs a statement of its own.
+    is_trusted: AtomicBool,
+}
+
+/// A connection of SQLite on an overlay.
+pub struct Session {
+    // Declared first, so that it is closed before its VFS is freed.
+    connection: Connection,
+    vfs: OverlayVfs,
+    hooks: Arc<Hooks>,
+}
+
+impl Session {
+    /// Opens a session, and reads the schema from `base`.
+    ///
+    /// # Errors
+    /// When `base` cannot be read or is no database.
+    pub fn open(base: Arc<dyn Pages>, limits: Limits) -> Result<Self, SqlError> {
+        let mut overlay = Overlay::new(limits);
+        overlay.begin(base, false);
+        let vfs = OverlayVfs::new(overlay);
+        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut session = Self {
+            connection: Connection::open_with_flags_and_vfs("main", flags, vfs.name())?,
+            vfs,
+            hooks: Arc::default(),
+        };
+        let configured = session.configure(limits.steps);
+        session.checked(configured.map_err(|error| SqlError::from(error).into_fatal()))?;
+        session.end()?;
+        Ok(session)
+    }
+
+    fn configure(&mut self, steps: u64) -> rusqlite::Result<()> {
+        let connection = &mut self.connection;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
+        for (limit, value) in SQLITE_LIMITS {
+            connection.set_limit(limit, value)?;
+        }
+        connection.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -256")?;
+        let hooks = Arc::clone(&self.hooks);
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            if hooks.is_trusted.load(Ordering::Relaxed) || authorizer::allows(&context) {
+                Authorization::Allow
+            } else {
+                Authorization::Deny
+            }
+        }))?;
+        let hooks = Arc::clone(&self.hooks);
+        let is_over = move || hooks.steps.fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed) >= steps;
+        connection.progress_handler(STEPS_PER_REPORT.into(), Some(is_over))
+    }
+
+    /// Gives the session the base of its next transaction.
+    pub fn begin(&mut self, base: Arc<dyn Pages>, mode: Mode) {
+        self.vfs.overlay().begin(base, mode == Mode::Write);
+    }
+
+    /// Whether no transaction is open. An error may have ended it.
+    #[must_use]
+    pub fn is_autocommit(&self) -> bool {
+        self.connection.is_autocommit()
+    }
+
+    /// Whether the transaction that has just ended has changed the database.
+    ///
+    /// # Errors
+    /// When the base cannot be read.
+    pub fn has_commit(&self) -> Result<bool, SqlError> {
+        self.vfs.overlay().has_commit()
+    }
+
+    /// Lets go of the base, and returns the changes on it. A statement that has failed may have
+    /// made changes too, as `INSERT OR FAIL` does.
+    ///
+    /// # Errors
+    /// When the base cannot be read.
+    pub fn end(&mut self) -> Result<Option<Layer>, SqlError> {
+        self.vfs.overlay().end()
+    }
+
+    /// Runs `sql` with the arguments of `statement`. `room` is the number of bytes that results may
+    /// still take.
+    ///
+    /// # Errors
+    /// Those of SQLite. A limit on memory makes a fatal one.
+    pub fn run(
+        &mut self,
+        sql: &str,
+        statement: &Statement,
+        room: &mut usize,
+    ) -> Result<Rows, SqlError> {
+        self.checked(self.rows(sql, statement, room))
+    }
+
+    fn rows(&self, sql: &str, asked: &Statement, room: &mut usize) -> Result<Rows, SqlError> {
+        let mut statement = self.prepare(sql)?;
+        let writes = !statement.readonly() && statement.is_explain() == 0;
+        if writes && !self.vfs.overlay().may_write() {
+            return Err(SqlError::new("SQLITE_READONLY", "this transaction may only read"));
+        }
+        bind(&mut statement, asked)?;
+        let before = self.connection.total_changes();
+        let mut result = Rows::default();
+        let mut rows = statement.raw_query();
+        while let Some(row) = rows.next()? {
+            if asked.want_rows == Some(false) {
+                continue;
+            }
+            let mut values = Vec::new();
+            for column in 0..row.as_ref().column_count() {
+                let value = Value::of(row.get_ref(column)?);
+                take(room, value.weight())?;
+                values.push(value);
+            }
+            take(room, 32)?;
+            result.rows.push(values);
+        }
+        drop(rows);
+        // Only now are the columns certain: a new schema makes SQLite prepare the statement again.
+        result.cols = columns(&statement, room)?;
+        if self.connection.total_changes() != before {
+            result.affected_row_count = self.connection.changes();
+            result.last_insert_rowid = Some(self.connection.last_insert_rowid().to_string());
+        }
+        Ok(result)
+    }
+
+    /// Says what a statement takes and returns, without running it.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub fn describe(&mut self, sql: &str, room: &mut usize) -> Result<Description, SqlError> {
+        // A read of the schema makes SQLite notice that another session has changed it.
+        self.own(|own| own.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(())))?;
+        let described = self.prepare(sql).and_then(|statement| {
+            take(room, sql.len() + 16 * statement.parameter_count())?;
+            let parameter = |index| Parameter {
+                name: statement.parameter_name(index).map(str::to_owned),
+            };
+            Ok(Description {
+                params: (1..=statement.parameter_count()).map(parameter).collect(),
+                cols: columns(&statement, room)?,
+                is_explain: statement.is_explain() != 0,
+                is_readonly: statement.readonly(),
+            })
+        });
+        self.checked(described)
+    }
+
+    /// Whether the transaction with this id has committed or was given up. `None` if neither.
+    ///
+    /// # Errors
+    /// When the base cannot be read. The error is fatal.
+    pub fn outcome(&mut self, id: &str) -> Result<Option<bool>, SqlError> {
+        self.own(|own| {
+            let table = "SELECT 1 FROM sqlite_schema WHERE name = '_quorate_transactions'";
+            if !own.prepare(table)?.exists([])? {
+                return Ok(None);
+            }
+            let sql = "SELECT committed FROM _quorate_transactions WHERE id = ?1";
+            own.query_row(sql, [id], |row| row.get(0)).optional()
+        })
+    }
+
+    /// Records the outcome of a transaction, before [`Self::end`]. The record is in the same layer
+    /// as the transaction, so both are committed or neither.
+    ///
+    /// # Errors
+    /// When the id has an outcome already. The error is fatal.
+    pub fn record(&mut self, id: &str, committed: bool) -> Result<(), SqlError> {
+        self.own(|own| {
+            own.execute_batch(PREPARE_IDS)?;
+            let sql = "INSERT INTO _quorate_transactions VALUES (?1, ?2, unixepoch())";
+            own.execute(sql, (id, committed)).map(drop)
+        })
+    }
+
+    /// Runs statements of our own, which the authorizer does not judge.
+    fn own<T>(&self, job: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SqlError> {
+        self.hooks.steps.store(0, Ordering::Relaxed);
+        self.hooks.is_trusted.store(true, Ordering::Relaxed);
+        let result = job(&self.connection);
+        self.hooks.is_trusted.store(false, Ordering::Relaxed);
+        self.checked(result.map_err(|error| SqlError::from(error).into_fatal()))
+    }
+
+    /// Prepares exactly one statement. `Connection::prepare` would recurse once for each statement
+    /// in the text, which a client could use to overflow the stack.
+    fn prepare(&self, sql: &str) -> Result<rusqlite::Statement<'_>, SqlError> {
+        self.hooks.steps.store(0, Ordering::Relaxed);
+        let mut statements = Batch::new(&self.connection, sql);
+        let Some(statement) = statements.next()? else {
+            return Err(SqlError::new("SQL_NO_STATEMENT", "the text has no statement"));
+        };
+        if !matches!(statements.next(), Ok(None)) {
+            return Err(SqlError::new("SQL_MANY_STATEMENTS", "the text has more than one statement"));
+        }
+        Ok(statement)
+    }
+
+    /// Replaces a result by the failure of a file, if there was one.
+    fn checked<T>(&self, result: Result<T, SqlError>) -> Result<T, SqlError> {
+        let failure = self.vfs.overlay().failure.clone();
+        failure.map_or(result, |failure| Err(failure.into_fatal()))
+    }
+}
+
+/// Takes bytes from the room for results. The error is fatal, because SQLite commits a statement
+/// with `RETURNING` also when its rows are not read.
+fn take(room: &mut usize, bytes: usize) -> Result<(), SqlError> {
+    let why = "the response is too large: ask for fewer rows";
+    let left = room.checked_sub(bytes);
+    *room = left.ok_or_else(|| SqlError::fatal("RESPONSE_TOO_LARGE", why))?;
+    Ok(())
+}
+
+fn columns(statement: &rusqlite::Statement<'_>, room: &mut usize) -> Result<Vec<Column>, SqlError> {
+    let mut all = Vec::new();
+    for column in statement.columns() {
+        let decltype = column.decl_type();
+        take(room, weight(column.name()) + decltype.map_or(0, weight))?;
+        all.push(Column {
+            name: column.name().to_owned(),
+            decltype: decltype.map(str::to_owned),
+        });
+    }
+    Ok(all)
+}
+
+/// Binds the arguments. A name may lack its first sign, and each parameter needs an argument.
+fn bind(statement: &mut rusqlite::Statement<'_>, asked: &Statement) -> Result<(), SqlError> {
+    let invalid = |why: &str| SqlError::new("ARGS_INVALID", why);
+    let mut values: Vec<_> = asked.args.iter().flatten().map(Some).collect();
+    if values.len() > statement.parameter_count() {
+        return Err(invalid("there are more arguments than parameters"));
+    }
+    values.resize(statement.parameter_count(), None);
+    for named in asked.named_args.iter().flatten() {
+        let mut names = ["", ":", "@", "$"].map(|sign| format!("{sign}{}", named.name)).into_iter();
+        let index = names.find_map(|name| statement.parameter_index(&name).ok().flatten());
+        let index = index.ok_or_else(|| invalid("an argument names no parameter"))?;
+        values[index - 1] = Some(&named.value);
+    }
+    for (place, value) in values.into_iter().enumerate() {
+        let value = value.ok_or_else(|| invalid("a parameter has no argument"))?;
+        statement.raw_bind_parameter(place + 1, value.stored()?)?;
+    }
+    Ok(())
+}

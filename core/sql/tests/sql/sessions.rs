@@ -1,0 +1,128 @@
+//! Statements, refusals and limits.
+
+use quorate_sql::hrana::Statement;
+use quorate_sql::script::{self, Intent};
+use quorate_sql::{Limits, Mode, Session};
+use serde_json::json;
+
+use crate::replica::{Replica, fill, run};
+
+fn session(limits: Limits, mode: Mode) -> Session {
+    let replica = Replica::in_memory();
+    replica.commit("CREATE TABLE t (x UNIQUE ON CONFLICT FAIL); CREATE TABLE u (x)");
+    let mut session = Session::open(replica.view(), limits).unwrap();
+    session.begin(replica.view(), mode);
+    session
+}
+
+#[test]
+fn a_client_reaches_nothing_but_its_tables() {
+    let mut session = session(Limits::default(), Mode::Write);
+    session.record("id", true).unwrap();
+    let refused = [
+        "ATTACH ':memory:' AS other",
+        "VACUUM INTO 'copy.db'",
+        "SELECT load_extension('x')",
+        "SELECT * FROM sqlite_dbpage",
+        "PRAGMA writable_schema = ON",
+        "PRAGMA main.JOURNAL_MODE = WAL",
+        "PRAGMA locking_mode = EXCLUSIVE",
+        "PRAGMA page_size = 512",
+        "PRAGMA schema_version = 1",
+        "PRAGMA hard_heap_limit = 1",
+        "PRAGMA temp_store_directory = '/'",
+        "UPDATE sqlite_schema SET sql = ''",
+        "CREATE TEMP TABLE kept (x)",
+        "CREATE TABLE temp.kept (x)",
+        "DELETE FROM _QUORATE_transactions",
+        "DROP TABLE _quorate_transactions",
+    ];
+    for sql in refused {
+        assert!(run(&mut session, sql).is_err(), "{sql}");
+    }
+    let allowed = "PRAGMA foreign_keys = OFF; ALTER TABLE u RENAME TO v; ANALYZE;
+        SELECT name FROM pragma_table_info('v')";
+    assert_eq!(run(&mut session, allowed).unwrap(), "x");
+}
+
+#[test]
+fn each_limit_has_an_error_that_names_it() {
+    let small = Limits {
+        steps: 100_000,
+        transaction_bytes: 1 << 20,
+        ..Limits::default()
+    };
+    let tiny = Limits {
+        database_bytes: 64 << 10,
+        ..small
+    };
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
+    let into_u = |rows| fill(rows).replace("INTO t", "INTO u");
+    let cases = [
+        (small, format!("{endless} SELECT count(*) FROM n"), "--sql-max-steps"),
+        (small, format!("{endless} SELECT zeroblob(9999) FROM n"), "fewer rows"),
+        (small, format!("{endless} SELECT zeroblob(99999) FROM n ORDER BY -i"), "temporary"),
+        (small, into_u(400), "--sql-max-transaction-mib"),
+        (tiny, into_u(40), "--sql-max-database-mib"),
+    ];
+    for (limits, sql, words) in cases {
+        let error = run(&mut session(limits, Mode::Write), &sql).unwrap_err();
+        assert!(error.message.contains(words), "{sql}: {error}");
+        assert_eq!(error.is_fatal, words != "--sql-max-steps", "{sql}");
+    }
+}
+
+#[test]
+fn only_a_commit_leaves_changes() {
+    let rolled_back = format!("BEGIN; {}; ROLLBACK", fill(300).replace("INTO t", "INTO u"));
+    let cases = [
+        (Mode::Write, rolled_back.as_str(), true, false),
+        (Mode::Write, "INSERT INTO t VALUES (1), (1)", false, true),
+        (Mode::Read, "WITH a AS (SELECT 1) INSERT INTO t SELECT * FROM a", false, false),
+    ];
+    for (mode, sql, succeeds, changes) in cases {
+        let mut session = session(Limits::default(), mode);
+        assert_eq!(run(&mut session, sql).is_ok(), succeeds, "{sql}");
+        assert_eq!(session.end().unwrap().is_some(), changes, "{sql}");
+    }
+}
+
+#[test]
+fn an_id_has_one_outcome() {
+    let mut session = session(Limits::default(), Mode::Write);
+    assert_eq!(session.outcome("a"), Ok(None));
+    session.record("a", false).unwrap();
+    assert_eq!(session.outcome("a"), Ok(Some(false)));
+    assert!(session.record("a", true).unwrap_err().is_fatal);
+}
+
+#[test]
+fn arguments_and_values_keep_their_types() {
+    let values = json!([
+        {"type": "integer", "value": "-9223372036854775808"},
+        {"type": "float", "value": 1.5},
+        {"type": "null"},
+        {"type": "blob", "base64": "AAE"},
+    ]);
+    let statement: Statement = serde_json::from_value(json!({
+        "args": values.as_array().unwrap()[..3],
+        "named_args": [{"name": "b", "value": {"type": "blob", "base64": "AAE="}}],
+    }))
+    .unwrap();
+    let mut session = session(Limits::default(), Mode::Read);
+    let mut run = |sql: &str| session.run(sql, &statement, &mut 1000);
+    assert_eq!(json!(run("SELECT ?, ?, ?, :b").unwrap().rows), json!([values]));
+    assert_eq!(run("SELECT ?, ?, ?, ?, :b").unwrap_err().code, "ARGS_INVALID");
+    assert_eq!(run(&"SELECT 1;".repeat(100_000)).unwrap_err().code, "SQL_MANY_STATEMENTS");
+}
+
+#[test]
+fn a_script_is_cut_only_between_statements() {
+    let trigger = "create trigger g after insert on t begin select case when 1 then 2 end; end;";
+    let text = format!("-- a;\n; SELECT 'é;''', [;] /* ; */; {trigger} SELECT 'open;");
+    let whole = vec!["SELECT 'é;''', [;] /* ; */;", trigger];
+    assert_eq!(script::split(&text), (whole, "SELECT 'open;"));
+    assert_eq!(script::intent("/**/ select 1"), Intent::Read);
+    assert_eq!(script::intent("BEGIN TRANSACTION READONLY"), Intent::BeginReadOnly);
+    assert_eq!(script::intent("BEGIN"), Intent::Write);
+}
