@@ -56,7 +56,7 @@ pub fn response_in(encoded: Answer) -> io::Result<Response> {
 }
 
 /// Each reason for a rejection and its number on the wire, which never changes.
-const REASONS: [(u32, Rejection); 42] = [
+const REASONS: [(u32, Rejection); 45] = [
     (1, Rejection::KeyNotProvided),
     (2, Rejection::KeyNotFound),
     (3, Rejection::ValueProvided),
@@ -99,6 +99,9 @@ const REASONS: [(u32, Rejection); 42] = [
     (62, Rejection::Auth(EtcdError::RoleNotGranted)),
     (63, Rejection::Auth(EtcdError::PermissionNotGranted)),
     (64, Rejection::Auth(EtcdError::PermissionDenied)),
+    (130, Rejection::SqlExists),
+    (131, Rejection::SqlUnknown),
+    (132, Rejection::SqlOutdated),
 ];
 
 /// The number of the reason that has a text.

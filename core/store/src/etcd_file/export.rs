@@ -29,6 +29,8 @@ pub struct Export {
     /// Not known while the file is being measured.
     extent: Extent,
     hash: Sha256,
+    /// The pieces of the SQL databases that the writer has got.
+    sql_pieces: u64,
 }
 
 /// The current phase of an export.
@@ -50,6 +52,7 @@ impl Export {
             progress: Progress::Measuring,
             extent: Extent::default(),
             hash: Sha256::new(),
+            sql_pieces: 0,
         }
     }
 
@@ -72,6 +75,7 @@ impl Export {
                 } else {
                     let (_, extent) = self.end_writer();
                     self.versions.rewind();
+                    self.sql_pieces = 0;
                     self.writer = begin(&self.versions, extent);
                     self.extent = extent;
                     self.progress = Progress::Writing;
@@ -102,7 +106,8 @@ impl Export {
         }
     }
 
-    /// Writes the next versions. Returns whether there were any.
+    /// Writes the next versions, or behind them a piece of the SQL databases. Returns whether there
+    /// was something to write.
     fn write_page(&mut self) -> Result<bool, StateError> {
         let page = self.versions.next_page()?;
         for version in &page {
@@ -113,7 +118,18 @@ impl Export {
             };
             self.writer.put(&name.encode(), &version.kv.encode_to_vec());
         }
-        Ok(!page.is_empty())
+        if !page.is_empty() {
+            return Ok(true);
+        }
+        let Some(piece) = self.versions.next_sql_piece()? else {
+            return Ok(false);
+        };
+        if self.sql_pieces == 0 {
+            self.writer.bucket(super::SQL);
+        }
+        self.sql_pieces += 1;
+        self.writer.put(&self.sql_pieces.to_be_bytes(), &piece.encode_to_vec());
+        Ok(true)
     }
 
     fn end_writer(&mut self) -> (Vec<u8>, Extent) {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use super::HASH_BYTES;
+use super::{HASH_BYTES, SQL};
 use super::record::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTION_BEGUN, COMPACTION_ENDED, KEY, LEASE, META, ROLES,
     RecordName, StoredLease, USERS,
@@ -23,7 +23,7 @@ use crate::proto::mvccpb::KeyValue;
 use crate::proto::store::snapshot_chunk::Content;
 use crate::proto::store::{
     AuthSettings, LogId, SnapshotHead, SnapshotLease, SnapshotRecords, SnapshotVersion,
-    SnapshotVersions,
+    SnapshotVersions, SqlPiece,
 };
 use crate::state::{LONGEST_VALUE, STREAM_FORMAT, SnapshotEncoder, StateError, Version};
 
@@ -216,6 +216,9 @@ impl<S: Read + Seek> Import<S> {
         if !versions.is_empty() {
             take(&encoder.message(Content::Versions(SnapshotVersions { versions })))?;
         }
+        each(&mut self.file, SQL, |entry| {
+            Ok(take(&encoder.message(Content::Sql(sql_piece(entry)?)))?)
+        })?;
         take(&encoder.end())?;
         Ok(())
     }
@@ -347,6 +350,7 @@ fn survey<S: Read + Seek>(file: &mut Reader<S>) -> Result<Summary, ImportError> 
         summary.users += 1;
         Ok(())
     })?;
+    each(file, SQL, |entry| sql_piece(entry).map(drop))?;
     summary.revision = Revision(revision);
     summary.steps = steps.count;
     Ok(summary)
@@ -365,6 +369,10 @@ fn each<S: Read + Seek>(
         read(entry)?;
     }
     Ok(true)
+}
+
+fn sql_piece(entry: Entry) -> Result<SqlPiece, ImportError> {
+    SqlPiece::decode(entry.value).map_err(|_| unusable("quorateSql", "something else than pages"))
 }
 
 fn lease(entry: &Entry) -> Result<SnapshotLease, ImportError> {

@@ -3,7 +3,8 @@
 //! The file is a [`bbolt`](crate::bbolt) database with a SHA-256 of it behind its end. Each version
 //! of a key is a record of the bucket `key`. Its name is the revision and the number of the change,
 //! so records stand in the order of our history. The bucket `meta` says up to which revision the
-//! history was compacted. Others have the leases, the users and their roles.
+//! history was compacted. Others have the leases, the users and their roles. The SQL databases are
+//! in a bucket of our own, which etcd keeps and ignores.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -18,6 +19,9 @@ mod users;
 
 pub use export::{Export, STORAGE_VERSION};
 pub use import::{COMPACT_REV_KEY, Import, ImportError, Sealing, Summary};
+
+/// The bucket of the SQL databases. Its records are numbered pieces of them.
+const SQL: &[u8] = b"quorateSql";
 
 /// Bytes of the hash behind the database.
 const HASH_BYTES: usize = 32;

@@ -36,6 +36,8 @@ impl Raised {
         let is_allowed = match body {
             Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_) => false,
             Body::DeleteRange(_) | Body::Compact(_) | Body::LeaseRevoke(_) => !self.corrupt,
+            // The quota is about keys. SQL databases have limits of their own.
+            Body::Sql(_) => !self.corrupt,
             _ => true,
         };
         match self {

@@ -45,6 +45,8 @@ pub(super) fn check(
 fn is_internal(caller: Option<&Caller>, body: &Body) -> bool {
     match body {
         Body::LeaseCheckpoint(_) => true,
+        // The leader has checked the database's token. Users of the etcd API play no part.
+        Body::Sql(_) => true,
         // A member raises its own alarms.
         Body::Alarm(_) => caller.is_none(),
         Body::LeaseRevoke(request) => request.expired_in_term != 0,

@@ -53,6 +53,7 @@ pub(super) struct HeldTransaction {
 pub struct Batch<'s> {
     connection: &'s DatabaseConnection,
     keyspace: Keyspace<'s>,
+    sql_pins: &'s quorate_sql::Pins,
     counters: &'s mut Counters,
     membership: &'s mut Option<(LogId, Membership)>,
     auth: &'s mut Arc<Auth>,
@@ -103,6 +104,7 @@ impl<'s> Batch<'s> {
             feeds: feeds && listening != Listening::Nothing,
             lease_changes: Vec::new(),
             keyspace: Keyspace::new(connection),
+            sql_pins: &state.databases.sql_pins,
             counters_before,
             held: &mut state.held,
             lost: &mut state.lost,
@@ -286,6 +288,14 @@ impl<'s> Batch<'s> {
                 Body::LeaseCheckpoint(request) => {
                     lease::checkpoint(self.connection, log_id, request)?;
                     self.lease_changes.extend(lease_changes(log_id, body));
+                    Ok(Response::System(SystemResponse::Done))
+                }
+                Body::Sql(sql) => {
+                    // A reader that begins now sees the state before this transaction.
+                    let committed = self.counters_before.log_id.map_or(0, |id| id.index);
+                    let horizon = self.sql_pins.horizon(committed);
+                    let applied = quorate_sql::store::apply(self.connection, log_id, sql, horizon);
+                    applied.map_err(StateError::from)?.map_err(Rejection::from)?;
                     Ok(Response::System(SystemResponse::Done))
                 }
                 body if command::target(body) == Target::Auth => {

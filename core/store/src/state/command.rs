@@ -23,6 +23,7 @@ pub fn command(body: Body) -> Command {
         format: FORMAT,
         feature_level: match &body {
             Body::KubernetesChange(_) => super::kubernetes::FEATURE_LEVEL,
+            Body::Sql(_) => 3,
             _ if is_of_level_2 => 2,
             _ => 1,
         },
@@ -131,6 +132,7 @@ pub(super) fn target(body: &Body) -> Target {
         | Body::RoleDelete(_)
         | Body::RoleGrantPermission(_)
         | Body::RoleRevokePermission(_) => Target::Auth,
+        Body::Sql(_) => Target::Sql,
     }
 }
 

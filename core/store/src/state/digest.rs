@@ -112,6 +112,10 @@ impl Snapshots {
         let (users, roles) = (auth.users.values(), auth.roles.values());
         frame(&mut hash, users.map(|user| user.encode_to_vec()));
         frame(&mut hash, roles.map(|role| role.role.encode_to_vec()));
+        let counters = *counters;
+        while let Some(piece) = view.sql_piece(quorate_sql::Scope::Content)? {
+            frame(&mut hash, [piece.encode_to_vec()]);
+        }
         Ok(Digest {
             log_id: counters.log_id,
             revision: Revision(counters.revision),

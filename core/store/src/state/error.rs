@@ -5,6 +5,8 @@
 //! what others may have applied, so it must stop before the next entry. A [`ReadError`] concerns
 //! one read.
 
+use quorate_sql::store::Refusal;
+
 use crate::etcd_error::EtcdError;
 use crate::storage::sqlite::DatabaseError;
 
@@ -99,6 +101,15 @@ pub enum Rejection {
     /// The new epoch is not above the current one, or the revision cannot jump that far.
     #[error("the epoch or the revision cannot move so")]
     RecoveryOutdated,
+    /// An SQL database of this name exists.
+    #[error("a database of this name exists")]
+    SqlExists,
+    /// No SQL database has this name.
+    #[error("no database has this name: see `quorate sql list`")]
+    SqlUnknown,
+    /// The change of an SQL database was made on another version, or under another leader.
+    #[error("the leader has changed, and the transaction did not commit")]
+    SqlOutdated,
     /// The caller may not do this, or users and roles cannot change like this.
     #[error("{0}")]
     Auth(EtcdError),
@@ -163,6 +174,17 @@ impl StateError {
             self,
             Self::Damaged(_) | Self::Database(DatabaseError::Corrupt { .. })
         )
+    }
+}
+
+impl From<Refusal> for Rejection {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Exists => Self::SqlExists,
+            Refusal::Unknown => Self::SqlUnknown,
+            Refusal::Outdated => Self::SqlOutdated,
+            Refusal::Malformed(what) => Self::Malformed(what),
+        }
     }
 }
 

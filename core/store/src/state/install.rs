@@ -38,7 +38,7 @@ use crate::storage::free_pages::bytes_in_use;
 use crate::storage::sqlite::{self, Synchronous};
 
 /// The tables that are built beside the old ones.
-const TABLES: [&str; 4] = ["keys", "history", "leases", "lease_keys"];
+const TABLES: [&str; 7] = ["keys", "history", "leases", "lease_keys", "sql_databases", "sql_pages", "sql_garbage"];
 
 /// Longest accepted value, however many messages it comes in.
 pub const LONGEST_VALUE: usize = 32 << 20;
@@ -103,6 +103,13 @@ impl State {
             Content::Records(records) => staging.add_records(&self.connection, records)?,
             Content::Versions(versions) => {
                 staging.add_versions(&self.connection, &versions.versions)?;
+            }
+            Content::Sql(piece) => {
+                let transaction = self.connection.unchecked_transaction()?;
+                if !quorate_sql::load(&transaction, "staged_", piece)? {
+                    return Err(incomplete("a piece of an SQL database that cannot be"));
+                }
+                transaction.commit()?;
             }
             Content::End(end) => staging.end(&self.connection, end)?,
         }

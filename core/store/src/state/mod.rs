@@ -28,6 +28,7 @@
 //! | `snapshot_view`, `digest` | the state at one entry, read in pieces; comparing replicas |
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
+//! | `sql_view` | one version of an SQL database |
 //! | `feed`, `lease_clock` | the newest changes, in memory; when leases expire |
 //! | `response`, `error` | responses, rejections, and failures of this node |
 //!
@@ -79,6 +80,7 @@ mod schema;
 mod snapshot;
 mod snapshot_view;
 mod space;
+mod sql_view;
 mod statement;
 mod txn;
 pub mod validate;
@@ -107,6 +109,7 @@ pub use response::{Response, SystemResponse};
 pub use schema::LAYOUT;
 pub use snapshot::{STREAM_FORMAT, SnapshotEncoder, SnapshotReader, Snapshots};
 pub use space::{Usage, frees_space};
+pub use sql_view::SqlView;
 pub use versions::{Version, Versions};
 
 use std::sync::Arc;

@@ -14,7 +14,7 @@ const KEPT: usize = 4;
 
 /// Readers of one state database.
 pub struct Readers {
-    databases: Databases,
+    pub(super) databases: Databases,
     idle: Mutex<Vec<Reader>>,
 }
 

@@ -30,8 +30,8 @@ pub const LAYOUT: Layout = Layout {
     page_checksums: true,
 };
 
-/// The tables of the keyspace. They exist a second time, with a prefix, while a snapshot is
-/// received.
+/// The tables of the keyspace and of the SQL databases. They exist a second time, with a prefix,
+/// while a snapshot is received.
 macro_rules! keyspace_tables {
     ($prefix:literal) => {
         concat!(
@@ -78,7 +78,8 @@ macro_rules! keyspace_tables {
         key BLOB NOT NULL,
         PRIMARY KEY (lease, key)
     ) WITHOUT ROWID;
-            "
+            ",
+            quorate_sql::tables!($prefix)
         )
     };
 }

@@ -85,6 +85,10 @@ impl SnapshotReader {
         if self.ready.is_empty() {
             self.read_page()?;
         }
+        if self.ready.is_empty() {
+            let piece = self.view.sql_piece(quorate_sql::Scope::Replica)?;
+            self.ready.extend(piece.map(Content::Sql));
+        }
         Ok(Some(match self.ready.pop_front() {
             Some(content) => self.encoder.message(content),
             None => {

@@ -8,6 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
+use quorate_sql::{Dump, Scope};
 use rusqlite::{Connection, params};
 
 use super::auth::Auth;
@@ -18,7 +19,7 @@ use super::position::Position;
 use super::reader::{Lease, Reader};
 use super::{alarms, cluster_tables};
 use crate::proto::etcdserverpb::AlarmMember;
-use crate::proto::store::{Cluster, Member, Token, Tombstone};
+use crate::proto::store::{Cluster, Member, SqlPiece, Token, Tombstone};
 use crate::storage::sqlite::Databases;
 
 /// Number of existing views. The sweep holds the lock during a step, so that no view begins in the
@@ -116,16 +117,21 @@ pub(super) struct SnapshotView {
     pub(super) records: Records,
     next: Position,
     end: Position,
+    sql: Dump,
     _pin: Pin,
+    _sql_pin: quorate_sql::Pin,
 }
 
 impl SnapshotView {
     pub(super) fn new(databases: &Databases, pins: &Pins) -> Result<Self, StateError> {
         let pin = pins.pin();
         let reader = Reader::open(databases)?;
-        let (counters, membership, records) = reader.at_one_state(|connection| {
+        let sql_pin = databases.sql_pins.pin();
+        let (counters, sql, membership, records) = reader.at_one_state(|connection| {
+            let counters = Counters::read(connection)?;
             Ok::<_, StateError>((
-                Counters::read(connection)?,
+                counters,
+                Dump::new(connection, counters.log_id.map_or(0, |id| id.index))?,
                 counters::read_membership(connection)?,
                 records(connection, &reader)?,
             ))
@@ -142,7 +148,9 @@ impl SnapshotView {
             records,
             next: Position::NONE,
             end,
+            sql,
             _pin: pin,
+            _sql_pin: sql_pin,
         })
     }
 
@@ -157,6 +165,22 @@ impl SnapshotView {
     /// Begins again with the first version.
     pub(super) fn rewind(&mut self) {
         self.next = Position::NONE;
+        self.sql.rewind();
+    }
+
+    /// Reads the next piece of the SQL databases; `None` after the last.
+    pub(super) fn sql_piece(&mut self, scope: Scope) -> Result<Option<SqlPiece>, StateError> {
+        let (sql, installs) = (&mut self.sql, self.counters.installs);
+        if sql.databases().is_empty() {
+            return Ok(None);
+        }
+        self.reader.at_one_state(|connection| {
+            if Counters::read(connection)?.installs != installs {
+                let why = "the state was replaced by a received one meanwhile";
+                return Err(StateError::Snapshot(why.to_owned()));
+            }
+            Ok(sql.next_piece(connection, scope)?)
+        })
     }
 
     /// Reads the next versions in order: at least one, and about `budget` bytes; an empty page is

@@ -11,6 +11,7 @@ use super::scan::Bounds;
 use super::{State, alarms};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{AlarmMember, RequestOp, TxnRequest};
+use crate::proto::store::sql_command::Action;
 use crate::proto::store::{Command, command::Body};
 use crate::storage::free_pages;
 
@@ -43,6 +44,10 @@ pub(super) fn frees(body: &Body) -> bool {
         | Body::UserRevokeRole(_)
         | Body::RoleDelete(_)
         | Body::RoleRevokePermission(_) => true,
+        Body::Sql(sql) => matches!(
+            sql.action,
+            Some(Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_))
+        ),
         Body::Txn(txn) => operations(txn).all(only_deletes),
         _ => false,
     }
@@ -75,7 +80,7 @@ pub struct Usage {
 
 impl State {
     /// Measures the space in use, without a commit. A snapshot that is being received does not
-    /// count.
+    /// count, and neither do the SQL databases.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -83,8 +88,9 @@ impl State {
         self.check_not_lost()?;
         let staged = self.staging.as_ref().map_or(0, |staging| staging.bytes);
         let read = || {
+            let others = staged + quorate_sql::store::stored_bytes(&self.connection)?;
             Ok(Usage {
-                bytes: free_pages::bytes_in_use(&self.connection)?.saturating_sub(staged),
+                bytes: free_pages::bytes_in_use(&self.connection)?.saturating_sub(others),
                 file_bytes: free_pages::bytes_in_all(&self.connection)?,
                 written: self.feed().written(),
                 alarms: alarms(&self.connection)?,

@@ -8,7 +8,7 @@ use super::snapshot::Snapshots;
 use super::snapshot_view::SnapshotView;
 use crate::ids::Revision;
 use crate::proto::mvccpb::KeyValue;
-use crate::proto::store::{LogId, SnapshotVersion};
+use crate::proto::store::{LogId, SnapshotVersion, SqlPiece};
 
 /// Approximate size of a page, in bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -93,6 +93,14 @@ impl Versions {
     /// Begins again with the first version.
     pub fn rewind(&mut self) {
         self.view.rewind();
+    }
+
+    /// Reads the next piece of the SQL databases; `None` after the last.
+    ///
+    /// # Errors
+    /// As [`Self::next_page`].
+    pub fn next_sql_piece(&mut self) -> Result<Option<SqlPiece>, StateError> {
+        self.view.sql_piece(quorate_sql::Scope::Content)
     }
 
     /// Reads the next versions; none after the last.

@@ -64,6 +64,8 @@ use crate::runtime::Disk;
 pub struct Databases {
     dir: PathBuf,
     vfs: Option<String>,
+    /// The readers of old pages of the SQL databases.
+    pub(crate) sql_pins: quorate_sql::Pins,
     damaged_pages: DamagedPages,
     uses: Arc<Mutex<BTreeMap<&'static str, FileUse>>>,
     commit_times: Arc<Mutex<BTreeMap<&'static str, Arc<Histogram>>>>,
@@ -120,6 +122,7 @@ impl Databases {
         Self {
             dir: dir.into(),
             vfs,
+            sql_pins: quorate_sql::Pins::default(),
             damaged_pages: DamagedPages::Refuse,
             uses: Arc::default(),
             commit_times: Arc::default(),

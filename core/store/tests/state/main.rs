@@ -16,3 +16,4 @@ mod random;
 mod replay;
 mod scripts;
 mod snapshots;
+mod sql;

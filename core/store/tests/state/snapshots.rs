@@ -251,7 +251,7 @@ fn tamper(chunks: &mut [SnapshotChunk], at: usize, field: usize, number: i64) {
                 lease.ttl_seconds = number;
             }
         }
-        Some(Content::End(_)) | None => {}
+        Some(Content::Sql(_) | Content::End(_)) | None => {}
     }
 }
 

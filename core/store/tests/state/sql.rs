@@ -1,0 +1,95 @@
+//! SQL databases in the state: its snapshots, its backups and its digest.
+
+use std::io::Cursor;
+use std::sync::Arc;
+
+use quorate_base::ids::Revision;
+use quorate_base::proto::store::command::Body;
+use quorate_base::proto::store::sql_command::Action;
+use quorate_base::proto::store::{SqlCommand, SqlCreate};
+use quorate_sql::hrana::{Statement, Value};
+use quorate_sql::{Limits, Mode, Session, patch};
+use quorate_store::etcd_file::{Export, Import, Sealing};
+use quorate_store::state::reader_pool::Readers;
+use quorate_store::state::{Response, SqlView, SystemResponse};
+
+use super::driver::{Driver, log_id, put};
+
+fn apply(driver: &mut Driver, action: Action) {
+    let response = driver.apply(Body::Sql(SqlCommand {
+        database: "db".to_owned(),
+        action: Some(action),
+    }));
+    assert_eq!(response, Response::System(SystemResponse::Done));
+}
+
+/// Runs a statement, applies its changes, and returns its values.
+fn run(driver: &mut Driver, sql: &str) -> Vec<Value> {
+    let readers = Arc::new(Readers::open(&driver.place()).unwrap());
+    let view = Arc::new(SqlView::open(&readers, "db").unwrap().unwrap());
+    let mut session = Session::open(view.clone(), Limits::default()).unwrap();
+    session.begin(view.clone(), Mode::Write);
+    let result = session.run(sql, &Statement::default(), &mut 1000).unwrap();
+    if let Some(layer) = session.end().unwrap() {
+        for part in patch::parts(view.database(), &*view, &layer, driver.index).unwrap() {
+            apply(driver, Action::Change(part));
+        }
+    }
+    result.rows.concat()
+}
+
+fn text(value: &str) -> [Value; 1] {
+    let value = value.to_owned();
+    [Value::Text { value }]
+}
+
+/// A state whose database takes several pieces.
+fn sender() -> Driver {
+    let mut driver = Driver::new();
+    driver.apply(put("key", "value"));
+    apply(&mut driver, Action::Create(SqlCreate::default()));
+    run(&mut driver, "CREATE TABLE t AS SELECT 'old' AS x, randomblob(700000) AS y");
+    driver
+}
+
+#[test]
+fn a_snapshot_has_the_databases_of_its_entry() {
+    let (mut sender, mut receiver) = (sender(), Driver::new());
+    let digest = sender.state.snapshots().digest().unwrap();
+    let mut snapshot = sender.state.snapshots().open().unwrap();
+    for value in ["new", "newer", "newest"] {
+        run(&mut sender, &format!("UPDATE t SET x = '{value}'"));
+    }
+    assert_ne!(sender.state.snapshots().digest().unwrap().hash, digest.hash);
+    while let Some(message) = snapshot.next_message().unwrap() {
+        receiver.state.stage(&message).unwrap();
+    }
+    receiver.state.install().unwrap();
+    assert_eq!(receiver.state.snapshots().digest().unwrap(), digest);
+    assert_eq!(run(&mut receiver, "SELECT x FROM t"), text("old"));
+}
+
+#[test]
+fn a_backup_has_the_databases_and_they_fit_a_new_log() {
+    let (sender, mut restored) = (sender(), Driver::new());
+    let mut export = Export::new(sender.state.snapshots().versions().unwrap());
+    let mut file = Vec::new();
+    while let Some(bytes) = export.advance().unwrap() {
+        file.extend_from_slice(&bytes);
+    }
+    let mut import = Import::open(Cursor::new(file), Sealing::Hashed).unwrap();
+    let sent = import.send(log_id(1), Revision(100), |message| {
+        restored.state.stage(message).map(drop)
+    });
+    sent.unwrap();
+    restored.state.install().unwrap();
+    restored.index = 1;
+    run(&mut restored, "UPDATE t SET x = x || 'er'");
+    assert_eq!(run(&mut restored, "SELECT x FROM t"), text("older"));
+    assert_eq!(run(&mut restored, "PRAGMA integrity_check"), text("ok"));
+}
+
+#[test]
+fn the_quota_does_not_count_the_databases() {
+    assert!(sender().state.usage().unwrap().bytes < 200_000);
+}
