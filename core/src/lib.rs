@@ -4,8 +4,8 @@
 //! very same code runs in production and inside deterministic simulators.
 //!
 //! Each room imports only from the rooms above it in this table; `core/tests/tidy.rs` checks that.
-//! The rooms down to `etcd_file` are in three crates of their own: `core/base`, `core/runtime` and
-//! `core/store`.
+//! The rooms down to `etcd_file` are in crates of their own: `core/base`, `core/runtime`,
+//! `core/sql` and `core/store`.
 //!
 //! | module | what it holds |
 //! |---|---|
@@ -15,6 +15,7 @@
 //! | [`metrics`] | counters, and the text in which Prometheus reads them |
 //! | [`event`] | what a node reports to a simulator |
 //! | [`runtime`] | what a node needs of the world: time, randomness, tasks, network, disk |
+//! | [`sql`] | SQL databases: SQLite on an overlay, and changes of pages |
 //! | [`storage`] | SQLite databases and the data directory |
 //! | [`bbolt`] | the file format of etcd's database |
 //! | [`state`] | the replicated state machine, pure and synchronous |
@@ -41,4 +42,5 @@ pub mod transport;
 
 pub use quorate_base::{etcd_error, event, ids, metrics, proto};
 pub use quorate_runtime as runtime;
+pub use quorate_sql as sql;
 pub use quorate_store::{bbolt, etcd_file, state, storage};

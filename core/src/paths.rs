@@ -145,6 +145,7 @@ pub const PATHS: &[(&str, Callers)] = &[
     ("/quorate.join.v1.Membership/Remove", Nodes(Holder)),
     ("/quorate.join.v1.Membership/IssueClientCertificate", Nodes(Holder)),
     ("/quorate.join.v1.Membership/Relay", Nodes(Trusted)),
+    ("/quorate.join.v1.Membership/Sql", Nodes(Trusted)),
     ("/quorate.join.v1.Membership/Renew", Nodes(Member)),
     ("/quorate.join.v1.Membership/Status", Nodes(Member)),
     ("/quorate.join.v1.Membership/Describe", Nodes(Member)),

@@ -43,10 +43,12 @@ pub fn export(pages: &dyn Pages, disk: &dyn Disk, path: &Path) -> Result<(), Sql
             if number == 1 {
                 file.sync().map_err(unusable)?;
             }
-            file.write_at(offset(number), &pages.page(number)?).map_err(unusable)?;
+            file.write_at(offset(number), &pages.page(number)?)
+                .map_err(unusable)?;
         }
         file.sync().map_err(unusable)?;
-        disk.sync_directory(path.parent().unwrap_or(path)).map_err(unusable)
+        disk.sync_directory(path.parent().unwrap_or(path))
+            .map_err(unusable)
     };
     write().inspect_err(|_| drop(disk.remove(path)))
 }
@@ -68,7 +70,9 @@ impl Import {
             beside.push(ending);
             let journal = disk.open(Path::new(&beside), Open::Existing);
             if journal.is_ok_and(|journal| journal.length().is_ok_and(|length| length > 0)) {
-                return Err(unusable("it has a journal. Copy it with `VACUUM INTO` first"));
+                return Err(unusable(
+                    "it has a journal. Copy it with `VACUUM INTO` first",
+                ));
             }
         }
         let file = disk.open(path, Open::Existing).map_err(unusable)?;
@@ -116,8 +120,15 @@ impl Pages for Import {
 
     fn page(&self, number: u32) -> Result<Bytes, SqlError> {
         let mut page = vec![0; PAGE_BYTES];
-        if self.file.read_at(offset(number), &mut page).map_err(unusable)? < PAGE_BYTES {
-            return Err(unusable("it is cut off, or no SQLite file with pages of 4096 bytes"));
+        if self
+            .file
+            .read_at(offset(number), &mut page)
+            .map_err(unusable)?
+            < PAGE_BYTES
+        {
+            return Err(unusable(
+                "it is cut off, or no SQLite file with pages of 4096 bytes",
+            ));
         }
         if number == 1 {
             page[JOURNAL_KIND].fill(1);
@@ -134,10 +145,14 @@ fn check(pages: Arc<dyn Pages>, mut limits: Limits) -> Result<(), SqlError> {
     let mut texts = |sql: &str| -> Result<Vec<String>, SqlError> {
         let mut room = 16 << 20;
         let result = session.run(sql, &Statement::default(), &mut room)?;
-        let texts = result.rows.into_iter().flatten().filter_map(|value| match value {
-            Value::Text { value } => Some(value),
-            _ => None,
-        });
+        let texts = result
+            .rows
+            .into_iter()
+            .flatten()
+            .filter_map(|value| match value {
+                Value::Text { value } => Some(value),
+                _ => None,
+            });
         Ok(texts.collect())
     };
     // rusqlite panics at a column name that is not UTF-8.

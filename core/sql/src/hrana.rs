@@ -13,10 +13,18 @@ use crate::error::SqlError;
 pub enum Value {
     Null,
     /// In decimal digits, because JavaScript's numbers have 53 bits.
-    Integer { value: String },
-    Float { value: f64 },
-    Text { value: String },
-    Blob { base64: String },
+    Integer {
+        value: String,
+    },
+    Float {
+        value: f64,
+    },
+    Text {
+        value: String,
+    },
+    Blob {
+        base64: String,
+    },
 }
 
 impl Value {
@@ -63,7 +71,9 @@ impl Value {
 /// An upper bound of the bytes of a JSON object that holds this text.
 #[must_use]
 pub fn weight(text: &str) -> usize {
-    let escaped = text.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
+    let escaped = text
+        .bytes()
+        .filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
     text.len() + 5 * escaped.count() + 32
 }
 
@@ -174,15 +184,26 @@ pub struct Call {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Request {
     Close,
-    Execute { stmt: Statement },
-    Batch { batch: Batch },
+    Execute {
+        stmt: Statement,
+    },
+    Batch {
+        batch: Batch,
+    },
     Sequence(Source),
     Describe(Source),
-    StoreSql { sql_id: i32, sql: String },
-    CloseSql { sql_id: i32 },
+    StoreSql {
+        sql_id: i32,
+        sql: String,
+    },
+    CloseSql {
+        sql_id: i32,
+    },
     GetAutocommit,
     /// Our own: did the transaction with this id commit?
-    Outcome { id: String },
+    Outcome {
+        id: String,
+    },
 }
 
 #[derive(Debug, Serialize)]
@@ -219,10 +240,21 @@ pub struct Reply {
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum CursorEntry {
-    StepBegin { step: usize, cols: Vec<Column> },
-    Row { row: Vec<Value> },
-    StepEnd { affected_row_count: u64, last_insert_rowid: Option<String> },
-    StepError { step: usize, error: SqlError },
+    StepBegin {
+        step: usize,
+        cols: Vec<Column>,
+    },
+    Row {
+        row: Vec<Value>,
+    },
+    StepEnd {
+        affected_row_count: u64,
+        last_insert_rowid: Option<String>,
+    },
+    StepError {
+        step: usize,
+        error: SqlError,
+    },
 }
 
 impl BatchResult {

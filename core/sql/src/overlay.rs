@@ -37,7 +37,10 @@ pub(crate) struct Overlay {
 }
 
 fn too_large(what: &str) -> SqlError {
-    SqlError::fatal("SQLITE_FULL", format!("{what}. Nothing of it was committed"))
+    SqlError::fatal(
+        "SQLITE_FULL",
+        format!("{what}. Nothing of it was committed"),
+    )
 }
 
 fn impossible(what: &str) -> SqlError {
@@ -136,7 +139,12 @@ impl Overlay {
         Ok(length == out.len())
     }
 
-    pub(crate) fn write(&mut self, file: Handle, offset: u64, bytes: &[u8]) -> Result<(), SqlError> {
+    pub(crate) fn write(
+        &mut self,
+        file: Handle,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<(), SqlError> {
         let end = offset.saturating_add(bytes.len() as u64);
         self.resize(file, end.max(self.length(file)))?;
         match file {
@@ -147,7 +155,9 @@ impl Overlay {
             }
             Handle::Database if bytes.len() == PAGE_BYTES => {
                 let number = pages_before(end)?;
-                self.layer.pages.insert(number, Bytes::copy_from_slice(bytes));
+                self.layer
+                    .pages
+                    .insert(number, Bytes::copy_from_slice(bytes));
                 self.check_transaction(0)
             }
             Handle::Database => Err(impossible("the database has pages of another size")),

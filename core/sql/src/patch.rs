@@ -64,7 +64,11 @@ pub fn parts(
     let mut patches = Vec::new();
     for (number, new) in &layer.pages {
         let is_gained = *number > base.count();
-        let old = if is_gained { zeros() } else { base.page(*number)? };
+        let old = if is_gained {
+            zeros()
+        } else {
+            base.page(*number)?
+        };
         if is_gained || old != *new {
             patches.push(between(*number, &old, new));
         }

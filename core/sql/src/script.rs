@@ -46,7 +46,11 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
 fn begins_with(sql: &str, words: &[&str]) -> bool {
     let mut tokens = tokens(sql).map(|place| &sql[place]);
     let mut words = words.iter();
-    words.all(|word| tokens.next().is_some_and(|it| it.eq_ignore_ascii_case(word)))
+    words.all(|word| {
+        tokens
+            .next()
+            .is_some_and(|it| it.eq_ignore_ascii_case(word))
+    })
 }
 
 /// Guesses the intent of one statement from its first words.
@@ -88,5 +92,8 @@ pub fn split(script: &str) -> (Vec<&str>, &str) {
         }
         last = [last[1], token];
     }
-    (statements, current.map_or("", |(start, _)| &script[start..]))
+    (
+        statements,
+        current.map_or("", |(start, _)| &script[start..]),
+    )
 }

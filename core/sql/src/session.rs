@@ -110,7 +110,12 @@ impl Session {
             }
         }))?;
         let hooks = Arc::clone(&self.hooks);
-        let is_over = move || hooks.steps.fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed) >= steps;
+        let is_over = move || {
+            hooks
+                .steps
+                .fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed)
+                >= steps
+        };
         connection.progress_handler(STEPS_PER_REPORT.into(), Some(is_over))
     }
 
@@ -160,7 +165,10 @@ impl Session {
         let mut statement = self.prepare(sql)?;
         let writes = !statement.readonly() && statement.is_explain() == 0;
         if writes && !self.vfs.overlay().may_write() {
-            return Err(SqlError::new("SQLITE_READONLY", "this transaction may only read"));
+            return Err(SqlError::new(
+                "SQLITE_READONLY",
+                "this transaction may only read",
+            ));
         }
         bind(&mut statement, asked)?;
         let before = self.connection.total_changes();
@@ -254,10 +262,16 @@ impl Session {
         self.hooks.steps.store(0, Ordering::Relaxed);
         let mut statements = Batch::new(&self.connection, sql);
         let Some(statement) = statements.next()? else {
-            return Err(SqlError::new("SQL_NO_STATEMENT", "the text has no statement"));
+            return Err(SqlError::new(
+                "SQL_NO_STATEMENT",
+                "the text has no statement",
+            ));
         };
         if !matches!(statements.next(), Ok(None)) {
-            return Err(SqlError::new("SQL_MANY_STATEMENTS", "the text has more than one statement"));
+            return Err(SqlError::new(
+                "SQL_MANY_STATEMENTS",
+                "the text has more than one statement",
+            ));
         }
         Ok(statement)
     }
@@ -300,7 +314,9 @@ fn bind(statement: &mut rusqlite::Statement<'_>, asked: &Statement) -> Result<()
     }
     values.resize(statement.parameter_count(), None);
     for named in asked.named_args.iter().flatten() {
-        let mut names = ["", ":", "@", "$"].map(|sign| format!("{sign}{}", named.name)).into_iter();
+        let mut names = ["", ":", "@", "$"]
+            .map(|sign| format!("{sign}{}", named.name))
+            .into_iter();
         let index = names.find_map(|name| statement.parameter_index(&name).ok().flatten());
         let index = index.ok_or_else(|| invalid("an argument names no parameter"))?;
         values[index - 1] = Some(&named.value);

@@ -104,15 +104,34 @@ pub fn page(
     let mut statement = store.prepare_cached(
         "SELECT body FROM sql_pages WHERE db = ?1 AND page = ?2 AND since <= ?3 ORDER BY since DESC LIMIT 1",
     )?;
-    let key = (database.id.cast_signed(), number, database.version.cast_signed());
+    let key = (
+        database.id.cast_signed(),
+        number,
+        database.version.cast_signed(),
+    );
     let body: Option<Vec<u8>> = statement.query_row(key, |row| row.get(0)).optional()?;
-    Ok(body.filter(|body| body.len() == PAGE_BYTES).map(Bytes::from))
+    Ok(body
+        .filter(|body| body.len() == PAGE_BYTES)
+        .map(Bytes::from))
 }
 
 /// About how many bytes of the store hold pages, obsolete ones included.
 pub fn stored_bytes(store: &Connection) -> rusqlite::Result<u64> {
     let mut statement = store.prepare_cached("SELECT count(*) FROM sql_pages")?;
     Ok(statement.query_row([], |row| row.get::<_, u64>(0))? * STORED_BYTES)
+}
+
+/// About how many bytes the store writes for a command. A patch of a few bytes rewrites its page,
+/// so the size of an entry says little about when a commit or a checkpoint is due.
+#[must_use]
+pub fn written_bytes(command: &SqlCommand) -> usize {
+    let pages = match &command.action {
+        Some(Action::Change(change)) => change.patches.len(),
+        // Only a commit lets the sweep delete the pages of a dropped database.
+        Some(Action::Remove(_)) => SWEEP_PAGES as usize,
+        _ => 1,
+    };
+    pages * 4 * PAGE_BYTES
 }
 
 /// Applies the command of the entry `at`, inside the caller's transaction. It also deletes some of

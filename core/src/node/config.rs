@@ -24,6 +24,8 @@ pub struct NodeConfig {
     pub listen_client: String,
     /// Further ports that serve only the pages for probes and metrics.
     pub listen_metrics: Vec<MetricsAddress>,
+    /// The port and the limits of the SQL databases.
+    pub sql: SqlConfig,
     /// Where the other nodes are served, `host:port`.
     pub listen_peer: String,
     /// How the other nodes reach this one, the best first.
@@ -84,5 +86,23 @@ pub struct MetricsAddress {
     /// Where it listens, `host:port`.
     pub address: String,
     /// Whether it is protected like the client port. Otherwise it serves everybody in plain text.
+    pub is_secure: bool,
+}
+
+/// The port and the limits of the SQL databases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SqlConfig {
+    /// Without a port, only the admin socket and other members reach the databases here.
+    pub listen: Option<SqlAddress>,
+    /// The limits of the requests that this node serves.
+    pub limits: crate::sql::Limits,
+}
+
+/// The address of the SQL port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SqlAddress {
+    /// Where it listens, `host:port`.
+    pub address: String,
+    /// Whether it has TLS, with the certificate of the client port. That port must have TLS then.
     pub is_secure: bool,
 }

@@ -20,6 +20,7 @@ use super::members::role_transition::RoleTransition;
 use super::members::rotation::Rotator;
 use super::members::signing_key::SigningKey;
 use super::members::status_board::StatusBoard;
+use super::sql::SqlService;
 use crate::ids::{Identity, NodeId};
 use crate::join::JoinLine;
 use crate::join::identity_files::IdentityFiles;
@@ -49,6 +50,7 @@ pub struct NodeHandle {
     pub(super) clocks: Arc<MemberClocks>,
     /// Serves the calls about Kubernetes, if this node runs it.
     kubernetes: OnceLock<Weak<dyn Service>>,
+    pub(super) sql: Arc<SqlService>,
 }
 
 impl NodeHandle {
@@ -92,6 +94,7 @@ impl NodeHandle {
         let admission = Admission::new(node(), signing_key.clone(), status.clone(), clocks.clone());
         Self {
             has_leader: watch::channel(true).0,
+            sql: Arc::new(SqlService::new(node())),
             client_certificates: ClientCertificates {
                 node: node(),
                 signing_key: signing_key.clone(),

@@ -13,6 +13,7 @@
 //! | `discovery/` | who the members are, where they are, and which of them leads |
 //! | `members/` | how members are admitted, authorized, given roles and removed |
 //! | `guards/` | tasks that keep a node safe when its disk fails or fills |
+//! | `sql/` | the SQL databases and their port |
 
 mod background;
 mod clients;
@@ -24,6 +25,7 @@ mod guards;
 mod handle;
 mod lasting_failure;
 mod members;
+mod sql;
 
 use std::io;
 use std::sync::Arc;
@@ -75,6 +77,7 @@ use guards::quota_guard::QuotaGuard;
 use guards::raft_keeper::RaftKeeper;
 use members::access::{AccessControl, Services};
 use members::membership_service::MembershipService;
+use sql::SqlListener;
 
 /// Connections at the peers' port at a time: a cluster of a hundred nodes has a few hundred.
 pub const MAX_PEER_CONNECTIONS: u32 = 1024;
@@ -85,6 +88,9 @@ const MAX_CONNECTIONS_PER_MEMBER: u32 = 16;
 
 /// Connections at a metrics port at a time.
 const MAX_METRICS_CONNECTIONS: u32 = 32;
+
+/// Connections at the SQL port at a time.
+const MAX_SQL_CONNECTIONS: u32 = 256;
 
 /// The pool for the members' own calls. Each member gets a quarter of this number whatever the
 /// others hold. An honest member relays the calls of all [`STRANGERS`], and makes a dozen more.
@@ -201,6 +207,10 @@ impl Node {
         for metrics in &config.listen_metrics {
             metrics_listeners.push((metrics.clone(), listen(&metrics.address).await?));
         }
+        let sql_listener = match &config.sql.listen {
+            Some(sql) => Some((sql.is_secure, listen(&sql.address).await?)),
+            None => None,
+        };
         let client_port = match &config.client_access {
             ClientAccess::Tls(settings) => Some(Arc::new(ClientPort::new(settings.clone())?)),
             ClientAccess::Anyone | ClientAccess::SameUser => None,
@@ -297,7 +307,7 @@ impl Node {
                 "too few of the other voters answer, or not the leader: this node votes when they have said what they remember of it"
             );
         }
-        node.serve_clients(client_listener, metrics_listeners);
+        node.serve_clients(client_listener, metrics_listeners, sql_listener);
         node.background = background::start(&node.handle, quota);
         node.background.push(runtime::spawn(pacing));
         node.keeper = Some(runtime::spawn(keeper.run()));
@@ -429,6 +439,7 @@ impl Node {
         &mut self,
         listener: Box<dyn Listener>,
         metrics_listeners: Vec<(MetricsAddress, Box<dyn Listener>)>,
+        sql_listener: Option<(bool, Box<dyn Listener>)>,
     ) {
         let context = Arc::clone(&self.handle.context);
         let gateway = Arc::new(ClientGateway {
@@ -481,6 +492,26 @@ impl Node {
             let pages = PagesOnly::new(gateway.clone(), metrics.address);
             self.spawn_server(listener, secure, Arc::new(pages), options);
         }
+        if let Some((is_secure, listener)) = sql_listener {
+            let options = ServerOptions {
+                name: "sql",
+                max_connections: MAX_SQL_CONNECTIONS,
+                max_handshakes: MAX_SQL_CONNECTIONS,
+                max_concurrent_streams: 64,
+                max_header_bytes: 16 << 10,
+                idle_timeout: Duration::from_secs(120),
+                ..options.clone()
+            };
+            let (secure, hosts) = if is_secure {
+                let port = self.handle.certificates.client_port();
+                let port = port.expect("the caller has checked that the client port has TLS");
+                (Secure::Tokens(port), AllowedHosts::Any)
+            } else {
+                (Secure::Plain, advertised_hosts(config))
+            };
+            let sql = SqlListener::new(Arc::clone(&self.handle.sql), hosts);
+            self.spawn_server(listener, secure, Arc::new(sql), options);
+        }
         self.spawn_server(listener, secure, gateway, options);
     }
 
@@ -503,12 +534,15 @@ impl Node {
 fn allowed_hosts(config: &NodeConfig) -> AllowedHosts {
     match config.client_access {
         ClientAccess::SameUser | ClientAccess::Tls(_) => AllowedHosts::Any,
-        ClientAccess::Anyone => {
-            let advertised = addresses(&config.advertise_client);
-            let names = advertised.iter().map(|address| address.host().to_owned());
-            AllowedHosts::Only(names.collect())
-        }
+        ClientAccess::Anyone => advertised_hosts(config),
     }
+}
+
+/// The names that a port without TLS accepts.
+fn advertised_hosts(config: &NodeConfig) -> AllowedHosts {
+    let advertised = addresses(&config.advertise_client);
+    let names = advertised.iter().map(|address| address.host().to_owned());
+    AllowedHosts::Only(names.collect())
 }
 
 async fn listen(address: &str) -> Result<Box<dyn Listener>, NodeError> {

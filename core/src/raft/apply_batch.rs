@@ -59,11 +59,16 @@ impl Batch {
             let id = convert::log_id_out(&entry.log_id);
             let command = entry.payload.command.clone();
             let membership = entry.payload.membership.as_ref();
+            let command = command.map(|bytes| decode(id, bytes)).transpose()?;
+            let bytes = match command.as_ref().and_then(|command| command.body.as_ref()) {
+                Some(store::command::Body::Sql(sql)) => crate::sql::store::written_bytes(sql),
+                _ => entry.payload.weight(),
+            };
             Ok(DecodedEntry {
                 id,
-                command: command.map(|bytes| decode(id, bytes)).transpose()?,
+                command,
                 membership: membership.map(convert::membership_out),
-                bytes: entry.payload.weight(),
+                bytes,
                 awaited: responder.is_some(),
             })
         });

@@ -244,6 +244,21 @@ impl ClientPort {
         Ok(Arc::new(certified.into()))
     }
 
+    /// Runs the accepting side of a handshake that asks for no certificate. This is for another
+    /// port, which shows the same certificate.
+    pub(crate) async fn accept_anyone(&self, stream: Box<dyn Stream>) -> io::Result<Accepted> {
+        self.reload();
+        let mut shown = self.shown.value.subscribe();
+        let _ = runtime::timeout(CERTIFICATE_TIMEOUT, shown.wait_for(Option::is_some)).await;
+        let shown = shown.borrow().clone();
+        let shown = shown.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
+        let anyone = WebPkiClientVerifier::no_client_auth();
+        let configuration = config::api_server(self.crypto.clone(), shown, anyone);
+        let acceptor = TlsAcceptor::from(configuration.map_err(io::Error::other)?);
+        let stream = acceptor.accept(stream).await.map_err(explained)?;
+        Ok(Accepted::for_good(buffered(stream), Peer::ANONYMOUS))
+    }
+
     /// Runs the accepting side of the handshake with a client.
     pub(crate) async fn accept(&self, stream: Box<dyn Stream>) -> io::Result<Accepted> {
         self.reload();

@@ -17,6 +17,9 @@ pub enum Secure {
     PlainLocal,
     /// TLS for clients of the etcd API.
     Clients(Arc<ClientPort>),
+    /// TLS with the certificate of the client port, for clients that show tokens instead of
+    /// certificates.
+    Tokens(Arc<ClientPort>),
     /// TLS for members and for strangers that ask to join.
     Peers(NodeTls),
     /// As `Plain`, but every peer is a stranger.
@@ -35,6 +38,7 @@ impl Secure {
             )),
             // In boxes, so that the task of a connection does not keep the state of a handshake.
             Self::Clients(port) => Box::pin(port.accept(stream)).await,
+            Self::Tokens(port) => Box::pin(port.accept_anyone(stream)).await,
             Self::Peers(tls) => Box::pin(tls.accept_peer(stream)).await,
             #[cfg(test)]
             Self::Strangers => Ok(Accepted::for_good(

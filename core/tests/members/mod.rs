@@ -18,6 +18,7 @@ mod memory;
 mod move_leader;
 mod refusals;
 mod settings;
+mod sql;
 mod stale_view;
 mod unplugged;
 mod unread;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::etcd::ApiSettings;
 use quorate::membership::Policy;
-use quorate::node::config::{ClientAccess, NodeConfig};
+use quorate::node::config::{ClientAccess, NodeConfig, SqlConfig};
 use quorate::raft::config::Timing;
 use quorate::runtime;
 
@@ -20,6 +20,7 @@ pub(crate) fn config(data_dir: PathBuf, name: &str) -> NodeConfig {
         name: name.to_owned(),
         listen_client: "127.0.0.1:0".to_owned(),
         listen_metrics: Vec::new(),
+        sql: SqlConfig::default(),
         listen_peer: peer.clone(),
         advertise_peer: vec![peer],
         find_address: None,

@@ -13,7 +13,7 @@ use quorate::etcd::ApiSettings;
 use quorate::join::JoinLine;
 use quorate::kubernetes::Ending;
 use quorate::membership::Policy;
-use quorate::node::config::{ClientAccess, NodeConfig, Retention};
+use quorate::node::config::{ClientAccess, NodeConfig, Retention, SqlConfig};
 use quorate::node::{Invitation, Node, NodeError, NodeHandle, Wipe, join};
 use quorate::proto::join::RoleWanted;
 use quorate::raft::config::Timing;
@@ -235,6 +235,7 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         name: host.to_string(),
         listen_client: format!("{}:{CLIENT_PORT}", host.ip()),
         listen_metrics: Vec::new(),
+        sql: SqlConfig::default(),
         listen_peer: peer_address.clone(),
         advertise_peer: vec![peer_address],
         find_address: None,

@@ -31,9 +31,15 @@ fn only_change(replica: &Replica, sql: &str) -> SqlChange {
 }
 
 fn stored_pages(replica: &Replica) -> u32 {
-    replica.apply(Action::Sweep(SqlNothing {})).unwrap().unwrap();
+    replica
+        .apply(Action::Sweep(SqlNothing {}))
+        .unwrap()
+        .unwrap();
     let count = "SELECT count(*) FROM sql_pages";
-    replica.store().query_row(count, [], |row| row.get(0)).unwrap()
+    replica
+        .store()
+        .query_row(count, [], |row| row.get(0))
+        .unwrap()
 }
 
 #[test]
@@ -42,9 +48,15 @@ fn a_small_insert_takes_few_bytes_and_applies_only_on_its_version() {
     let first = only_change(&replica, "INSERT INTO t VALUES ('first')");
     let second = only_change(&replica, "INSERT INTO t VALUES ('second')");
     assert!(first.encoded_len() < 200, "{}", first.encoded_len());
-    assert_eq!(replica.apply(Action::Change(first.clone())).unwrap(), Ok(()));
+    assert_eq!(
+        replica.apply(Action::Change(first.clone())).unwrap(),
+        Ok(())
+    );
     for late in [first, second] {
-        assert_eq!(replica.apply(Action::Change(late)).unwrap(), Err(Refusal::Outdated));
+        assert_eq!(
+            replica.apply(Action::Change(late)).unwrap(),
+            Err(Refusal::Outdated)
+        );
     }
     assert_eq!(query(replica.view(), "SELECT x FROM t"), "first");
 }
@@ -79,7 +91,10 @@ fn parts_are_unseen_and_end_with_their_term() {
     replica.apply(parts[0].clone()).unwrap().unwrap();
     assert_eq!(query(replica.view(), COUNT), "0");
     replica.term += 1;
-    assert_eq!(replica.apply(parts[1].clone()).unwrap(), Err(Refusal::Outdated));
+    assert_eq!(
+        replica.apply(parts[1].clone()).unwrap(),
+        Err(Refusal::Outdated)
+    );
     replica.commit("INSERT INTO t VALUES (1)");
     assert_eq!(query(replica.view(), COUNT), "1");
     assert_eq!(stored_pages(&replica), 2);
@@ -95,7 +110,10 @@ fn a_reader_keeps_its_version_and_no_page_outlives_its_readers() {
     assert!(stored_pages(&replica) > pages);
     assert_eq!(query(old, COUNT), "0");
     assert_eq!(stored_pages(&replica), pages);
-    replica.apply(Action::Remove(SqlNothing {})).unwrap().unwrap();
+    replica
+        .apply(Action::Remove(SqlNothing {}))
+        .unwrap()
+        .unwrap();
     assert_eq!(stored_pages(&replica), 0);
 }
 
@@ -115,7 +133,10 @@ fn a_dump_between_two_parts_lets_its_receiver_finish_the_change() {
     while let Some(piece) = dump.next_piece(&sender.store(), Scope::Replica).unwrap() {
         assert!(load(&receiver.store(), "", &piece).unwrap());
     }
-    receiver.store().execute("UPDATE mark SET applied = ?1", [applied]).unwrap();
+    receiver
+        .store()
+        .execute("UPDATE mark SET applied = ?1", [applied])
+        .unwrap();
     assert_eq!(query(receiver.view(), COUNT), "60");
     receiver.apply(parts[1].clone()).unwrap().unwrap();
     assert!(content(&*receiver.view()) == expected);
@@ -130,8 +151,15 @@ fn a_file_goes_out_and_comes_in_unless_it_is_damaged() {
     export(&*source.view(), &*disk, &path).unwrap();
     export(&*source.view(), &*disk, &path).unwrap_err();
     let plain = Connection::open(&path).unwrap();
-    plain.execute_batch("PRAGMA journal_mode = WAL; INSERT INTO t VALUES (1)").unwrap();
-    let refusal = || Import::open(&*disk, &path, Limits::default()).err().unwrap().message;
+    plain
+        .execute_batch("PRAGMA journal_mode = WAL; INSERT INTO t VALUES (1)")
+        .unwrap();
+    let refusal = || {
+        Import::open(&*disk, &path, Limits::default())
+            .err()
+            .unwrap()
+            .message
+    };
     assert!(refusal().contains("journal"));
     drop(plain);
 

@@ -34,7 +34,8 @@ struct Machine {
 fn connect(disk: &Disk) -> Connection {
     let flags = OpenFlags::default();
     let connection = Connection::open_with_flags_and_vfs("/data/db", flags, disk.vfs()).unwrap();
-    let settings = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 50";
+    let settings =
+        "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 50";
     connection.execute_batch(settings).unwrap();
     connection
 }
@@ -45,7 +46,11 @@ impl Machine {
         disk.mount().create_directory("/data".as_ref()).unwrap();
         let replica = Some(Replica::create(connect(&disk)));
         disk.mount().sync_directory("/data".as_ref()).unwrap();
-        Self { replica, disk, durable: 1 }
+        Self {
+            replica,
+            disk,
+            durable: 1,
+        }
     }
 
     fn replica(&self) -> &Replica {
@@ -89,7 +94,10 @@ fn transaction(number: u32, rng: &mut SmallRng) -> String {
         5..8 => "DROP INDEX IF EXISTS i".to_owned(),
         8..10 => format!("BEGIN; {}; ROLLBACK", fill(100)),
         10..20 => format!("DELETE FROM t WHERE id % 3 = {}", number % 3),
-        20..35 => format!("UPDATE t SET x = '{number}' || x WHERE id % 7 = {}", number % 7),
+        20..35 => format!(
+            "UPDATE t SET x = '{number}' || x WHERE id % 7 = {}",
+            number % 7
+        ),
         35..55 => "INSERT INTO noise (x) VALUES (randomblob(40))".to_owned(),
         _ => format!("BEGIN; INSERT INTO t (x) VALUES (printf('%.{length}c', 'y')); COMMIT"),
     }
@@ -122,7 +130,11 @@ fn life(seed: u64) -> u32 {
         let expected: String = shadow.query_row(ROWS, [], |row| row.get(0)).unwrap();
         assert_eq!(query(one, ROWS), expected, "{place}");
         if cycle % 20 == 19 {
-            assert_eq!(query(other.clone(), "PRAGMA integrity_check"), "ok", "{place}");
+            assert_eq!(
+                query(other.clone(), "PRAGMA integrity_check"),
+                "ok",
+                "{place}"
+            );
             assert_eq!(query(other, "PRAGMA foreign_key_check"), "", "{place}");
         }
     }

@@ -63,7 +63,8 @@ impl Replica {
     }
 
     pub(crate) fn applied(&self) -> rusqlite::Result<u64> {
-        self.store().query_row("SELECT applied FROM mark", [], |row| row.get(0))
+        self.store()
+            .query_row("SELECT applied FROM mark", [], |row| row.get(0))
     }
 
     /// Applies the next entry.
@@ -75,7 +76,10 @@ impl Replica {
         };
         let connection = self.store();
         let transaction = connection.unchecked_transaction()?;
-        let at = LogId { term, index: applied + 1 };
+        let at = LogId {
+            term,
+            index: applied + 1,
+        };
         let outcome = store::apply(&transaction, at, &command, self.pins.horizon(applied))?;
         transaction.execute("UPDATE mark SET applied = ?1", [at.index])?;
         transaction.commit()?;
@@ -97,7 +101,11 @@ impl Replica {
     }
 
     /// Runs a script on the overlay, and returns the entries for its changes.
-    pub(crate) fn prepare(&self, session: &mut Session, sql: &str) -> Result<Vec<Action>, SqlError> {
+    pub(crate) fn prepare(
+        &self,
+        session: &mut Session,
+        sql: &str,
+    ) -> Result<Vec<Action>, SqlError> {
         let view = self.view();
         session.begin(view.clone(), Mode::Write);
         run(session, sql)?;
@@ -125,8 +133,15 @@ impl Replica {
 pub(crate) fn run(session: &mut Session, sql: &str) -> Result<String, SqlError> {
     let (statements, rest) = script::split(sql);
     let mut values = Vec::new();
-    for sql in statements.into_iter().chain([rest]).filter(|sql| !sql.is_empty()) {
-        values = session.run(sql, &Statement::default(), &mut (1 << 20))?.rows.concat();
+    for sql in statements
+        .into_iter()
+        .chain([rest])
+        .filter(|sql| !sql.is_empty())
+    {
+        values = session
+            .run(sql, &Statement::default(), &mut (1 << 20))?
+            .rows
+            .concat();
     }
     let text = |value| match value {
         Value::Integer { value } | Value::Text { value } => value,
@@ -142,7 +157,9 @@ pub(crate) fn query(pages: Arc<dyn Pages>, sql: &str) -> String {
 }
 
 pub(crate) fn content(pages: &dyn Pages) -> Vec<Bytes> {
-    (1..=pages.count()).map(|number| pages.page(number).unwrap()).collect()
+    (1..=pages.count())
+        .map(|number| pages.page(number).unwrap())
+        .collect()
 }
 
 /// Inserts this many rows of a page each into `t`.

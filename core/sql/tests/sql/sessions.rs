@@ -59,9 +59,21 @@ fn each_limit_has_an_error_that_names_it() {
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
     let into_u = |rows| fill(rows).replace("INTO t", "INTO u");
     let cases = [
-        (small, format!("{endless} SELECT count(*) FROM n"), "--sql-max-steps"),
-        (small, format!("{endless} SELECT zeroblob(9999) FROM n"), "fewer rows"),
-        (small, format!("{endless} SELECT zeroblob(99999) FROM n ORDER BY -i"), "temporary"),
+        (
+            small,
+            format!("{endless} SELECT count(*) FROM n"),
+            "--sql-max-steps",
+        ),
+        (
+            small,
+            format!("{endless} SELECT zeroblob(9999) FROM n"),
+            "fewer rows",
+        ),
+        (
+            small,
+            format!("{endless} SELECT zeroblob(99999) FROM n ORDER BY -i"),
+            "temporary",
+        ),
         (small, into_u(400), "--sql-max-transaction-mib"),
         (tiny, into_u(40), "--sql-max-database-mib"),
     ];
@@ -78,7 +90,12 @@ fn only_a_commit_leaves_changes() {
     let cases = [
         (Mode::Write, rolled_back.as_str(), true, false),
         (Mode::Write, "INSERT INTO t VALUES (1), (1)", false, true),
-        (Mode::Read, "WITH a AS (SELECT 1) INSERT INTO t SELECT * FROM a", false, false),
+        (
+            Mode::Read,
+            "WITH a AS (SELECT 1) INSERT INTO t SELECT * FROM a",
+            false,
+            false,
+        ),
     ];
     for (mode, sql, succeeds, changes) in cases {
         let mut session = session(Limits::default(), mode);
@@ -111,9 +128,18 @@ fn arguments_and_values_keep_their_types() {
     .unwrap();
     let mut session = session(Limits::default(), Mode::Read);
     let mut run = |sql: &str| session.run(sql, &statement, &mut 1000);
-    assert_eq!(json!(run("SELECT ?, ?, ?, :b").unwrap().rows), json!([values]));
-    assert_eq!(run("SELECT ?, ?, ?, ?, :b").unwrap_err().code, "ARGS_INVALID");
-    assert_eq!(run(&"SELECT 1;".repeat(100_000)).unwrap_err().code, "SQL_MANY_STATEMENTS");
+    assert_eq!(
+        json!(run("SELECT ?, ?, ?, :b").unwrap().rows),
+        json!([values])
+    );
+    assert_eq!(
+        run("SELECT ?, ?, ?, ?, :b").unwrap_err().code,
+        "ARGS_INVALID"
+    );
+    assert_eq!(
+        run(&"SELECT 1;".repeat(100_000)).unwrap_err().code,
+        "SQL_MANY_STATEMENTS"
+    );
 }
 
 #[test]
@@ -123,6 +149,9 @@ fn a_script_is_cut_only_between_statements() {
     let whole = vec!["SELECT 'é;''', [;] /* ; */;", trigger];
     assert_eq!(script::split(&text), (whole, "SELECT 'open;"));
     assert_eq!(script::intent("/**/ select 1"), Intent::Read);
-    assert_eq!(script::intent("BEGIN TRANSACTION READONLY"), Intent::BeginReadOnly);
+    assert_eq!(
+        script::intent("BEGIN TRANSACTION READONLY"),
+        Intent::BeginReadOnly
+    );
     assert_eq!(script::intent("BEGIN"), Intent::Write);
 }

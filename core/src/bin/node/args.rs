@@ -2,7 +2,7 @@
 
 use crate::admin::{client_cert, commands, rotate_ca};
 use crate::exit::Failure;
-use crate::{bench, demo, etcd_flags, kubernetes, kubernetes_fetch, recover, restore, start, status};
+use crate::{bench, demo, etcd_flags, kubernetes, kubernetes_fetch, recover, restore, sql, start, status};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -85,6 +85,9 @@ pub(crate) enum Command {
     Auth(commands::AuthCommand),
     /// Change the failure domain of this machine's node.
     SetFailureDomain(commands::FailureDomainArguments),
+    /// Create, list, drop, export, import and query SQL databases.
+    #[command(subcommand)]
+    Sql(sql::Command),
     /// Show the members of a cluster, who leads, and how many more may fail.
     #[command(long_about = status::ABOUT)]
     Status(status::Arguments),

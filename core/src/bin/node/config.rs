@@ -58,6 +58,7 @@ impl Config {
     pub(crate) fn check(settings: Settings) -> Result<Self, Failure> {
         let mut errors = Errors::default();
         let policy = errors.policy(&settings);
+        let sql = crate::sql::settings::check(&settings, &mut errors.0);
         let retention = etcd_settings::retention(&settings).map_err(|error| errors.0.push(error));
         let api = etcd_settings::api(&settings).map_err(|all| errors.0.extend(all));
         let tls = client_tls::check(&settings).unwrap_or_else(|error| {
@@ -100,6 +101,13 @@ impl Config {
             None if insecure => (ClientAccess::Anyone, "http://"),
             None => (ClientAccess::Tls(ClientTls::default()), "https://"),
         };
+        if let Some(listen) = &sql.listen {
+            errors.address("--listen-sql", &listen.address);
+            errors.require(
+                !listen.is_secure || matches!(client_access, ClientAccess::Tls(_)),
+                "--listen-sql shows the certificate of the client port, so --listen-client needs TLS too",
+            );
+        }
         let urls = settings.listen_metrics_urls.iter().flatten();
         let listen_metrics = urls
             .map(|url| errors.metrics(url, &client_access))
@@ -154,6 +162,7 @@ impl Config {
             name,
             listen_client,
             listen_metrics,
+            sql,
             listen_peer,
             advertise_peer,
             find_address,

@@ -12,6 +12,7 @@
 //! * `kubernetes`: checks the machine for Kubernetes, and runs its programs
 //! * `recover`: continues with one survivor of a lost quorum
 //! * `restore`: makes a new cluster from a snapshot file
+//! * `sql`: the SQL databases
 //! * `status`: shows the state of a cluster
 //! * `kubernetes_fetch`: downloads the programs that `kubernetes_releases` lists
 //! * `demo` and `bench`: commands that run clusters of their own; `processes`: the nodes of these
@@ -53,6 +54,7 @@ mod processes;
 mod recover;
 mod restore;
 mod settings;
+mod sql;
 mod start;
 mod status;
 
@@ -88,6 +90,7 @@ fn main() -> ExitCode {
         Command::RotateCa(arguments) => admin::rotate_ca::run(&arguments),
         Command::Leave(arguments) => admin::commands::leave(&arguments),
         Command::SetFailureDomain(arguments) => admin::commands::set_failure_domain(arguments),
+        Command::Sql(command) => sql::run(&command),
         Command::Status(arguments) => status::run(&arguments),
         Command::Kubectl(arguments) => kubernetes::commands::kubectl(&arguments),
         Command::Kubeconfig(target) => kubernetes::commands::kubeconfig(&target),

@@ -74,6 +74,28 @@ pub(crate) struct Settings {
         value_delimiter = ','
     )]
     pub(crate) listen_metrics_urls: Option<Vec<String>>,
+    /// Where clients of libSQL's protocol reach the SQL databases. Off loopback it has TLS, with
+    /// the certificate of the client port [default: nowhere]
+    #[arg(long, env = "QUORATE_LISTEN_SQL", value_name = "HOST:PORT")]
+    pub(crate) listen_sql: Option<String>,
+    /// The most SQL databases [default: 16]
+    #[arg(long, env = "QUORATE_SQL_MAX_DATABASES", value_name = "N")]
+    pub(crate) sql_max_databases: Option<u64>,
+    /// The largest SQL database [default: 1024]
+    #[arg(long, env = "QUORATE_SQL_MAX_DATABASE_MIB", value_name = "MIB")]
+    pub(crate) sql_max_database_mib: Option<u64>,
+    /// The most pages that one SQL transaction changes, in MiB [default: 16]
+    #[arg(long, env = "QUORATE_SQL_MAX_TRANSACTION_MIB", value_name = "MIB")]
+    pub(crate) sql_max_transaction_mib: Option<u64>,
+    /// The most steps of SQLite in one statement [default: 100000000]
+    #[arg(long, env = "QUORATE_SQL_MAX_STEPS", value_name = "N")]
+    pub(crate) sql_max_steps: Option<u64>,
+    /// The longest pause of a client inside an SQL transaction [default: 5000]
+    #[arg(long, env = "QUORATE_SQL_IDLE_MS", value_name = "MS")]
+    pub(crate) sql_idle_ms: Option<u64>,
+    /// The longest SQL transaction [default: 30000]
+    #[arg(long, env = "QUORATE_SQL_TRANSACTION_MS", value_name = "MS")]
+    pub(crate) sql_transaction_ms: Option<u64>,
     /// How the other nodes reach this one, the best address first, separated by commas [default:
     /// the listening address]
     #[arg(
@@ -253,6 +275,15 @@ impl Settings {
             trusted_ca_file: self.trusted_ca_file.or(those.trusted_ca_file),
             client_cert_auth: self.client_cert_auth.or(those.client_cert_auth),
             listen_metrics_urls: self.listen_metrics_urls.or(those.listen_metrics_urls),
+            listen_sql: self.listen_sql.or(those.listen_sql),
+            sql_max_databases: self.sql_max_databases.or(those.sql_max_databases),
+            sql_max_database_mib: self.sql_max_database_mib.or(those.sql_max_database_mib),
+            sql_max_transaction_mib: self
+                .sql_max_transaction_mib
+                .or(those.sql_max_transaction_mib),
+            sql_max_steps: self.sql_max_steps.or(those.sql_max_steps),
+            sql_idle_ms: self.sql_idle_ms.or(those.sql_idle_ms),
+            sql_transaction_ms: self.sql_transaction_ms.or(those.sql_transaction_ms),
             advertise_peer: self.advertise_peer.or(those.advertise_peer),
             find_members: self.find_members.or(those.find_members),
             failure_domain: self.failure_domain.or(those.failure_domain),

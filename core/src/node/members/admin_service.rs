@@ -60,6 +60,14 @@ impl Service for AdminService {
                 "/quorate.admin.v1.Admin/RotateCa" => {
                     call.unary(|it| self.node.rotate_ca(it)).await
                 }
+                "/quorate.admin.v1.Admin/Sql" => {
+                    let sql = &self.node.sql;
+                    call.unary(|it| async move { Ok(sql.route(it).await) })
+                        .await
+                }
+                "/quorate.admin.v1.Admin/ManageSql" => {
+                    call.unary(|it| self.node.sql.manage(it)).await
+                }
                 "/quorate.admin.v1.Admin/Leave" => call.unary(|it| self.leave(it)).await,
                 "/quorate.admin.v1.Admin/SetFailureDomain" => {
                     call.unary(|it| self.set_failure_domain(it)).await

@@ -96,6 +96,11 @@ impl Service for MembershipService {
                 "/quorate.join.v1.Membership/Describe" => {
                     call.unary(|it| self.describe(from, it)).await
                 }
+                "/quorate.join.v1.Membership/Sql" => {
+                    let sql = &self.node.sql;
+                    call.unary(|it| async move { Ok(sql.serve(it).await) })
+                        .await
+                }
                 "/quorate.join.v1.Membership/Probe" => call.unary(|it| self.probe(from, it)).await,
                 "/quorate.join.v1.Membership/HandOverSigner" => {
                     call.unary(|it| self.hand_over_signer(from, it)).await

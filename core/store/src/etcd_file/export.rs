@@ -128,7 +128,8 @@ impl Export {
             self.writer.bucket(super::SQL);
         }
         self.sql_pieces += 1;
-        self.writer.put(&self.sql_pieces.to_be_bytes(), &piece.encode_to_vec());
+        self.writer
+            .put(&self.sql_pieces.to_be_bytes(), &piece.encode_to_vec());
         Ok(true)
     }
 

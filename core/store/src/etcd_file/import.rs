@@ -11,12 +11,12 @@ use bytes::Bytes;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use super::{HASH_BYTES, SQL};
 use super::record::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTION_BEGUN, COMPACTION_ENDED, KEY, LEASE, META, ROLES,
     RecordName, StoredLease, USERS,
 };
 use super::users::{decode_role, decode_user};
+use super::{HASH_BYTES, SQL};
 use crate::bbolt::{Entry, FileError, Reader};
 use crate::ids::Revision;
 use crate::proto::mvccpb::KeyValue;

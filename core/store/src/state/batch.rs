@@ -295,7 +295,9 @@ impl<'s> Batch<'s> {
                     let committed = self.counters_before.log_id.map_or(0, |id| id.index);
                     let horizon = self.sql_pins.horizon(committed);
                     let applied = quorate_sql::store::apply(self.connection, log_id, sql, horizon);
-                    applied.map_err(StateError::from)?.map_err(Rejection::from)?;
+                    applied
+                        .map_err(StateError::from)?
+                        .map_err(Rejection::from)?;
                     Ok(Response::System(SystemResponse::Done))
                 }
                 body if command::target(body) == Target::Auth => {

@@ -38,7 +38,15 @@ use crate::storage::free_pages::bytes_in_use;
 use crate::storage::sqlite::{self, Synchronous};
 
 /// The tables that are built beside the old ones.
-const TABLES: [&str; 7] = ["keys", "history", "leases", "lease_keys", "sql_databases", "sql_pages", "sql_garbage"];
+const TABLES: [&str; 7] = [
+    "keys",
+    "history",
+    "leases",
+    "lease_keys",
+    "sql_databases",
+    "sql_pages",
+    "sql_garbage",
+];
 
 /// Longest accepted value, however many messages it comes in.
 pub const LONGEST_VALUE: usize = 32 << 20;

@@ -40,7 +40,21 @@ CREATE TABLE keys (
         key BLOB NOT NULL,
         PRIMARY KEY (lease, key)
     ) WITHOUT ROWID;
-            
+            CREATE TABLE sql_databases (name TEXT PRIMARY KEY, body BLOB NOT NULL) WITHOUT ROWID;
+            CREATE TABLE sql_pages (
+                db INTEGER NOT NULL,
+                page INTEGER NOT NULL,
+                since INTEGER NOT NULL,
+                body BLOB NOT NULL,
+                UNIQUE (db, page, since)
+            );
+            CREATE TABLE sql_garbage (
+                until INTEGER NOT NULL,
+                db INTEGER NOT NULL,
+                page INTEGER NOT NULL,
+                since INTEGER NOT NULL,
+                PRIMARY KEY (until, db, page, since)
+            ) WITHOUT ROWID;
     -- One row. `log_*` is the last applied entry, in the same transaction as what it changed.
     CREATE TABLE mark (
         id INTEGER PRIMARY KEY,

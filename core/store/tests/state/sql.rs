@@ -48,7 +48,10 @@ fn sender() -> Driver {
     let mut driver = Driver::new();
     driver.apply(put("key", "value"));
     apply(&mut driver, Action::Create(SqlCreate::default()));
-    run(&mut driver, "CREATE TABLE t AS SELECT 'old' AS x, randomblob(700000) AS y");
+    run(
+        &mut driver,
+        "CREATE TABLE t AS SELECT 'old' AS x, randomblob(700000) AS y",
+    );
     driver
 }
 

@@ -1,0 +1,90 @@
+//! `quorate sql`: the SQL databases, through the node on this machine.
+//!
+//! * `shell`: runs statements; `format`: prints their rows; `settings`: the settings of a node
+
+mod format;
+pub(crate) mod settings;
+mod shell;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate::proto::admin::{ManageSqlRequest, SqlTask};
+
+use crate::admin::client::call;
+use crate::admin::commands::Target;
+use crate::exit::{Context, Exit, Failure};
+use crate::print::say;
+
+/// `quorate sql`
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a database, and print its token. The cluster keeps only a hash of the token.
+    Create(Database),
+    /// Print the name and the bytes of each database.
+    List(Target),
+    /// Delete a database for good.
+    Drop(Database),
+    /// Print a new token of a database. The old one ends at once.
+    Token(Database),
+    /// Write a database to a new, plain SQLite file. The node's process writes it.
+    Export(Transfer),
+    /// Create a database from a SQLite file, and print its token. The node's process reads it.
+    Import(Transfer),
+    /// Run statements: those of the argument, or those from standard input.
+    Shell(shell::Arguments),
+}
+
+/// Names a database.
+#[derive(Debug, Args)]
+pub(crate) struct Database {
+    #[command(flatten)]
+    target: Target,
+    /// The name of the database.
+    #[arg(value_name = "DB")]
+    name: String,
+}
+
+/// Names a database and a file.
+#[derive(Debug, Args)]
+pub(crate) struct Transfer {
+    #[command(flatten)]
+    database: Database,
+    /// The SQLite file.
+    file: PathBuf,
+}
+
+pub(crate) fn run(command: &Command) -> Result<(), Failure> {
+    let (task, database, file) = match command {
+        Command::Shell(arguments) => return shell::run(arguments),
+        Command::List(target) => return manage(target, ManageSqlRequest::default()),
+        Command::Create(database) => (SqlTask::Create, database, None),
+        Command::Drop(database) => (SqlTask::Remove, database, None),
+        Command::Token(database) => (SqlTask::Token, database, None),
+        Command::Export(it) => (SqlTask::Export, &it.database, Some(it.file.as_path())),
+        Command::Import(it) => (SqlTask::Import, &it.database, Some(it.file.as_path())),
+    };
+    let request = ManageSqlRequest {
+        task: task.into(),
+        database: database.name.clone(),
+        path: file.map(absolute).transpose()?.unwrap_or_default(),
+    };
+    manage(&database.target, request)
+}
+
+/// The path as the node needs it, whose working directory is another one.
+fn absolute(file: &Path) -> Result<String, Failure> {
+    let path = std::path::absolute(file).context(Exit::Usage, file.display())?;
+    let text = path.into_os_string().into_string();
+    text.map_err(|_| Failure::new(Exit::Usage, "the file's path is not UTF-8"))
+}
+
+fn manage(target: &Target, request: ManageSqlRequest) -> Result<(), Failure> {
+    let done = call(&target.data_dir, async |mut node| {
+        Ok(node.manage_sql(request).await?.into_inner())
+    })?;
+    if !done.text.is_empty() {
+        say!("{}", done.text);
+    }
+    Ok(())
+}

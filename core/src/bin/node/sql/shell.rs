@@ -1,0 +1,147 @@
+//! `quorate sql shell`: runs statements, one request for each.
+
+use std::io::{self, IsTerminal as _};
+
+use clap::Args;
+use quorate::proto::admin::SqlRequest;
+use quorate::proto::admin::sql_request::Caller;
+use quorate::sql::hrana::Rows;
+use quorate::sql::script;
+use serde_json::{Value, json};
+
+use super::Database;
+use super::format::Format;
+use crate::admin::client::call;
+use crate::exit::{Context, Exit, Failure};
+use crate::print;
+
+/// `quorate sql shell`
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    database: Database,
+    /// Statements, separated by semicolons [default: from standard input]
+    statement: Option<String>,
+    /// How rows are printed.
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    output: Format,
+    /// Read this node's own copy, which may be behind. This needs no quorum.
+    #[arg(long)]
+    stale: bool,
+}
+
+struct Shell<'a> {
+    arguments: &'a Arguments,
+    /// Null while there is no stream.
+    baton: Value,
+    in_transaction: bool,
+}
+
+/// A script ends at its first error. A person at a terminal goes on.
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let mut shell = Shell {
+        arguments,
+        baton: Value::Null,
+        in_transaction: false,
+    };
+    let outcome = match &arguments.statement {
+        Some(text) => shell.run_to_end(text),
+        None => shell.read_input(),
+    };
+    let is_open = shell.in_transaction;
+    if !shell.baton.is_null() {
+        // Without this the stream would end after a timeout.
+        let _ = shell.send(&json!([{"type": "close"}]));
+    }
+    if outcome.is_ok() && is_open {
+        return Err(Failure::new(
+            Exit::Failed,
+            "the open transaction was rolled back",
+        ));
+    }
+    outcome
+}
+
+impl Shell<'_> {
+    fn read_input(&mut self) -> Result<(), Failure> {
+        let is_person = io::stdin().is_terminal();
+        let mut text = String::new();
+        loop {
+            if is_person {
+                eprint!("{}> ", if text.is_empty() { "sql" } else { "..." });
+            }
+            let read = io::stdin().read_line(&mut text);
+            if read.context(Exit::Failed, "reading standard input")? == 0 {
+                return self.run_to_end(&text);
+            }
+            let (statements, rest) = script::split(&text);
+            match statements.into_iter().try_for_each(|sql| self.execute(sql)) {
+                Err(failure) if is_person => eprintln!("error: {failure}"),
+                outcome => outcome?,
+            }
+            // A comment of several lines stays, because its end may not have come.
+            if !rest.is_empty() || text.rfind("/*") <= text.rfind("*/") {
+                text = rest.to_owned();
+            } else {
+                text = "/*".to_owned();
+            }
+        }
+    }
+
+    fn run_to_end(&mut self, text: &str) -> Result<(), Failure> {
+        let (statements, rest) = script::split(text);
+        let mut all = statements
+            .into_iter()
+            .chain([rest])
+            .filter(|sql| !sql.is_empty());
+        all.try_for_each(|sql| self.execute(sql))
+    }
+
+    fn execute(&mut self, sql: &str) -> Result<(), Failure> {
+        let requests =
+            json!([{"type": "execute", "stmt": {"sql": sql}}, {"type": "get_autocommit"}]);
+        let was_in_transaction = std::mem::take(&mut self.in_transaction);
+        let mut reply = self.send(&requests)?;
+        if reply["code"] == "STREAM_EXPIRED" && !was_in_transaction {
+            // The statement has not run.
+            reply = self.send(&requests)?;
+        }
+        let results = &reply["results"];
+        self.in_transaction = results[1]["response"]["is_autocommit"] == false;
+        let error = reply["message"]
+            .as_str()
+            .or(results[0]["error"]["message"].as_str());
+        if let Some(message) = error {
+            let exit = match reply["code"].as_str() {
+                Some("UNAVAILABLE") => Exit::Unreachable,
+                _ => Exit::Failed,
+            };
+            return Err(Failure::new(exit, message));
+        }
+        let rows = serde_json::from_value(results[0]["response"]["result"].clone());
+        let rows: Rows = rows.context(Exit::Failed, "reading the rows")?;
+        print::text(&self.arguments.output.render(&rows));
+        Ok(())
+    }
+
+    fn send(&mut self, requests: &Value) -> Result<Value, Failure> {
+        let database = &self.arguments.database;
+        let baton = self.baton.take();
+        let request = SqlRequest {
+            caller: Some(Caller::Database(database.name.clone())),
+            body: json!({"baton": baton, "requests": requests})
+                .to_string()
+                .into(),
+            stale: self.arguments.stale,
+            transaction_id: String::new(),
+        };
+        let reply = call(&database.target.data_dir, async |node| {
+            let mut node = node.max_decoding_message_size(8 << 20);
+            Ok(node.sql(request).await?.into_inner())
+        })?;
+        let reply: Value =
+            serde_json::from_slice(&reply.body).context(Exit::Failed, "reading the response")?;
+        self.baton = reply["baton"].clone();
+        Ok(reply)
+    }
+}

@@ -1,0 +1,111 @@
+//! What SQL needs of the replica: views, proposals, and a share of the processor.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use crate::proto::store::{SqlChange, SqlCommand, command::Body, sql_command::Action};
+use crate::raft::proposer::ProposeError;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::sql::{Limits, SqlError};
+use crate::state::reader_pool::Readers;
+use crate::state::{Rejection, Response, SqlView};
+
+/// The most statements that run at once on a node.
+const STATEMENTS: usize = 4;
+
+/// The code of the only error after which a transaction may have committed.
+pub(super) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+
+/// The replica as SQL uses it. All its errors are fatal.
+pub(super) struct Engine {
+    pub(super) replica: Arc<Replica>,
+    pub(super) limits: Limits,
+    slots: Arc<Semaphore>,
+}
+
+impl Engine {
+    pub(super) fn new(replica: Arc<Replica>, limits: Limits) -> Self {
+        Self {
+            replica,
+            limits,
+            slots: Arc::new(Semaphore::new(STATEMENTS)),
+        }
+    }
+
+    /// Waits until this node has applied everything that was committed before the call.
+    pub(super) async fn catch_up(&self) -> Result<(), SqlError> {
+        match self.replica.read_index() {
+            Some(read_index) if read_index.pass().await.is_ok() => Ok(()),
+            _ => Err(SqlError::unavailable("no quorum of the cluster responds")),
+        }
+    }
+
+    /// Readers that see everything that this node has told a client.
+    pub(super) async fn readers(&self) -> Result<Arc<Readers>, SqlError> {
+        let behind = || SqlError::unavailable("this node has not caught up");
+        self.replica.local_barrier(0).await.map_err(|_| behind())?;
+        let readers = self.replica.serving_readers().await;
+        readers.map_err(SqlError::unavailable)?.ok_or_else(behind)
+    }
+
+    /// The database of this name, as [`Self::readers`] see it.
+    pub(super) async fn view(&self, name: &str) -> Result<Option<Arc<SqlView>>, SqlError> {
+        let view = SqlView::open(&self.readers().await?, name);
+        Ok(view.map_err(SqlError::unavailable)?.map(Arc::new))
+    }
+
+    /// As [`Self::view`], for a database that is known by its id too.
+    pub(super) async fn view_again(&self, name: &str, id: u64) -> Result<Arc<SqlView>, SqlError> {
+        let view = self.view(name).await?;
+        view.filter(|view| view.database().id == id)
+            .ok_or_else(|| SqlError::fatal("REFUSED", "the database was dropped"))
+    }
+
+    /// Runs a job of SQLite on a thread for blocking jobs. The job keeps its slot until it ends,
+    /// also when its client is gone.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let slot = Arc::clone(&self.slots).acquire_owned().await;
+        runtime::blocking(move || {
+            let _slot = slot;
+            job()
+        })
+        .await
+    }
+
+    /// Brings a command into the log, and waits until it is applied. It is never sent twice.
+    pub(super) async fn propose(&self, name: &str, action: Action) -> Result<(), SqlError> {
+        let command = Body::Sql(SqlCommand {
+            database: name.to_owned(),
+            action: Some(action),
+        });
+        match Box::pin(self.replica.command(command)).await {
+            Ok(Response::Rejected(why @ Rejection::SqlOutdated)) => Err(SqlError::unavailable(why)),
+            Ok(Response::Rejected(why)) => Err(SqlError::fatal("REFUSED", why)),
+            Ok(_) => Ok(()),
+            Err(ProposeError::Unknown) => Err(SqlError::fatal(
+                OUTCOME_UNKNOWN,
+                "the leader was lost or is slow: the transaction may or may not commit",
+            )),
+            Err(why) => Err(SqlError::unavailable(why)),
+        }
+    }
+
+    /// Proposes one part of a change. Only the last part can have an unknown outcome.
+    pub(super) async fn propose_part(&self, name: &str, part: SqlChange) -> Result<(), SqlError> {
+        let is_last = !part.more;
+        match self.propose(name, Action::Change(part)).await {
+            Err(error) if error.code == OUTCOME_UNKNOWN && !is_last => Err(not_committed()),
+            outcome => outcome,
+        }
+    }
+}
+
+/// The error of a transaction whose leader, or whose base, was lost before it was proposed.
+pub(super) fn not_committed() -> SqlError {
+    SqlError::unavailable("the leader was lost or is slow, and the transaction did not commit")
+}

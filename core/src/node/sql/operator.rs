@@ -1,0 +1,150 @@
+//! Creates, lists, drops, exports and imports databases.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+use super::engine::Engine;
+use super::streams::random_text;
+use crate::proto::admin::{ManageSqlRequest, SqlTask};
+use crate::proto::store::sql_command::Action;
+use crate::proto::store::{SqlCreate, SqlDatabase, SqlNothing};
+use crate::runtime;
+use crate::sql::file::{self, Import};
+use crate::sql::{PAGE_BYTES, SqlError, store};
+use crate::state::{Rejection, SqlView, StateError};
+
+/// Carries out a command, and returns what the operator reads.
+pub(super) async fn manage(
+    engine: Arc<Engine>,
+    request: ManageSqlRequest,
+) -> Result<String, SqlError> {
+    let (name, path) = (request.database.as_str(), PathBuf::from(&request.path));
+    engine.catch_up().await?;
+    match request.task() {
+        SqlTask::List => {
+            let line = |database: &SqlDatabase| {
+                let bytes = u64::from(database.pages) * PAGE_BYTES as u64;
+                format!("{}\t{bytes}", database.name)
+            };
+            let lines: Vec<_> = list(&engine).await?.iter().map(line).collect();
+            Ok(lines.join("\n"))
+        }
+        SqlTask::Create => {
+            let (token, hash) = token(name);
+            create(&engine, name, hash).await?;
+            Ok(token)
+        }
+        SqlTask::Token => renew(&engine, name).await,
+        SqlTask::Remove => {
+            let pages = find(&engine, name).await?.database().pages;
+            remove(&engine, name, pages).await?;
+            Ok(format!("{name} is dropped"))
+        }
+        SqlTask::Export => {
+            let view = find(&engine, name).await?;
+            runtime::blocking(move || file::export(&*view, &*runtime::disk(), &path)).await?;
+            Ok(format!("{name} is in {}", request.path))
+        }
+        SqlTask::Import => {
+            let limits = engine.limits;
+            let opened = runtime::blocking(move || Import::open(&*runtime::disk(), &path, limits));
+            let import = opened.await?;
+            // No token opens the database before it is complete.
+            create(&engine, name, Bytes::new()).await?;
+            let mut sent = 0;
+            if let Err(error) = fill(&engine, name, import, &mut sent).await {
+                return Err(match remove(&engine, name, sent).await {
+                    Ok(()) => error,
+                    Err(_) => SqlError::unavailable(format!("{error}. Drop {name}, and try again")),
+                });
+            }
+            renew(&engine, name).await
+        }
+    }
+}
+
+/// The database of this name, which has to exist.
+pub(super) async fn find(engine: &Engine, name: &str) -> Result<Arc<SqlView>, SqlError> {
+    let view = engine.view(name).await?;
+    view.ok_or_else(|| SqlError::fatal("REFUSED", Rejection::SqlUnknown))
+}
+
+async fn list(engine: &Engine) -> Result<Vec<SqlDatabase>, SqlError> {
+    let readers = engine.readers().await?;
+    let all =
+        readers.with(|reader| store::databases(reader.connection()).map_err(StateError::from));
+    all.map_err(SqlError::unavailable)
+}
+
+/// A new token, and its hash. The log has only the hash.
+fn token(name: &str) -> (String, Bytes) {
+    let token = format!("{name}.{}", random_text());
+    let hash = Bytes::copy_from_slice(&Sha256::digest(&token));
+    (token, hash)
+}
+
+async fn renew(engine: &Engine, name: &str) -> Result<String, SqlError> {
+    let (token, hash) = token(name);
+    engine.propose(name, Action::TokenHash(hash)).await?;
+    Ok(token)
+}
+
+async fn create(engine: &Engine, name: &str, token_hash: Bytes) -> Result<(), SqlError> {
+    if !store::is_name(name) {
+        let why = "a database's name has 1 to 63 lower-case letters, digits, '-' and '_'";
+        return Err(SqlError::fatal("REFUSED", why));
+    }
+    if list(engine).await?.len() >= engine.limits.databases {
+        let why = "there are too many databases: see --sql-max-databases";
+        return Err(SqlError::fatal("REFUSED", why));
+    }
+    let id = runtime::random();
+    let create = Action::Create(SqlCreate { id, token_hash });
+    engine.propose(name, create).await
+}
+
+/// Drops a database, and lets all nodes delete its `pages` in small steps.
+async fn remove(engine: &Engine, name: &str, pages: u32) -> Result<(), SqlError> {
+    engine.propose(name, Action::Remove(SqlNothing {})).await?;
+    for _ in 0..pages.div_ceil(store::SWEEP_PAGES) {
+        if engine
+            .propose(name, Action::Sweep(SqlNothing {}))
+            .await
+            .is_err()
+        {
+            // Later commands delete what is left.
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Sends a file as one change. `sent` counts its pages.
+async fn fill(
+    engine: &Engine,
+    name: &str,
+    import: Arc<Import>,
+    sent: &mut u32,
+) -> Result<(), SqlError> {
+    let empty = find(engine, name).await?.database().clone();
+    if empty.pages > 0 {
+        return Err(SqlError::fatal(
+            "REFUSED",
+            "a shell has written to the new database",
+        ));
+    }
+    for number in 0.. {
+        let (import, empty) = (Arc::clone(&import), empty.clone());
+        let part = runtime::blocking(move || import.part(&empty, number)).await?;
+        let is_last = !part.more;
+        *sent = part.patches.last().map_or(*sent, |patch| patch.page);
+        engine.propose_part(name, part).await?;
+        if is_last {
+            break;
+        }
+    }
+    Ok(())
+}

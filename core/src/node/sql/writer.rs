@@ -1,0 +1,263 @@
+//! The write turn of a database, and the commits that share a log entry.
+//!
+//! One transaction at a time has the turn. It gives the turn up as soon as SQLite has committed on
+//! its overlay, and the next one builds on those pages. One *group* of commits is in flight. The
+//! later ones gather in a second group, which is proposed when the first is applied.
+//!
+//! So a transaction may read what is not committed yet. It gets a [`Ticket`] for that, and its
+//! client sees nothing before the ticket is honoured.
+//!
+//! The turn is for progress, not for safety. If two nodes both give out a turn, the state refuses
+//! the change that names an old version.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::OwnedMutexGuard;
+
+use super::engine::{Engine, not_committed};
+use crate::proto::store::SqlDatabase;
+use crate::runtime::{self, watch};
+use crate::sql::{Layer, Pages, SqlError, Stack, patch};
+use crate::state::SqlView;
+
+/// No transaction begins while the waiting group has more bytes of pages than this.
+const GROUP_BYTES: u64 = 1 << 20;
+
+type Outcome = Option<Result<(), SqlError>>;
+
+/// The writers of one database on this node.
+pub(super) struct Writer {
+    engine: Arc<Engine>,
+    name: String,
+    pub(super) database_id: u64,
+    /// It is fair: writers get it in the order of their arrival.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The committed state below the groups. It exists while there is a group or a turn.
+    view: Option<Arc<SqlView>>,
+    flying: Option<Group>,
+    waiting: Option<Group>,
+    /// Counts how often the groups were given up. A turn of an earlier count cannot commit.
+    resets: u64,
+    is_taken: bool,
+}
+
+struct Group {
+    id: u64,
+    layer: Arc<Layer>,
+    outcome: watch::Sender<Outcome>,
+}
+
+/// Waits for the outcome of a group.
+pub(super) struct Ticket(watch::Receiver<Outcome>);
+
+/// The right to run the next transaction. Dropping it passes it on.
+pub(super) struct Turn {
+    writer: Arc<Writer>,
+    resets: u64,
+    _guard: OwnedMutexGuard<()>,
+}
+
+/// The state on which a transaction runs, and the ticket for its uncommitted part.
+pub(super) type Base = (Arc<dyn Pages>, Option<Ticket>);
+
+impl Ticket {
+    pub(super) async fn outcome(mut self) -> Result<(), SqlError> {
+        let _ = self.0.wait_for(Option::is_some).await;
+        let outcome = self.0.borrow().clone();
+        // Only a node that stops drops a group without an outcome.
+        let unknown = || SqlError::fatal(super::engine::OUTCOME_UNKNOWN, "the node stops");
+        outcome.unwrap_or_else(|| Err(unknown()))
+    }
+}
+
+impl Group {
+    fn new(layer: Layer) -> Self {
+        Self {
+            id: runtime::random(),
+            layer: Arc::new(layer),
+            outcome: watch::channel(None).0,
+        }
+    }
+
+    fn ticket(&self) -> Ticket {
+        Ticket(self.outcome.subscribe())
+    }
+
+    fn end(self, outcome: Result<(), SqlError>) {
+        // Its clients may all be gone.
+        let _ = self.outcome.send(Some(outcome));
+    }
+}
+
+impl Queue {
+    /// The view with both groups on top; `None` if nothing is in flight.
+    ///
+    /// # Errors
+    /// When `seen` has a change of another node. The groups are then older than a state that was
+    /// committed before the request.
+    fn tip(&self, seen: &SqlDatabase) -> Result<Option<Base>, SqlError> {
+        let (Some(view), Some(flying)) = (&self.view, &self.flying) else {
+            return Ok(None);
+        };
+        if seen.version > view.database().version && seen.change_id != flying.id {
+            return Err(not_committed());
+        }
+        let mut pages: Arc<dyn Pages> = view.clone();
+        for group in std::iter::once(flying).chain(&self.waiting) {
+            let layer = Arc::clone(&group.layer);
+            pages = Arc::new(Stack {
+                below: pages,
+                layer,
+            });
+        }
+        let newest = self.waiting.as_ref().unwrap_or(flying);
+        Ok(Some((pages, Some(newest.ticket()))))
+    }
+
+    /// Drops the view when nothing needs it, because it keeps old pages.
+    fn release_view(&mut self) {
+        if self.flying.is_none() && !self.is_taken {
+            self.view = None;
+        }
+    }
+}
+
+impl Writer {
+    pub(super) fn new(engine: Arc<Engine>, database: &SqlDatabase) -> Self {
+        Self {
+            engine,
+            name: database.name.clone(),
+            database_id: database.id,
+            turn: Arc::default(),
+            queue: Mutex::default(),
+        }
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The database as this node has applied it.
+    pub(super) async fn view(&self) -> Result<Arc<SqlView>, SqlError> {
+        self.engine.view_again(&self.name, self.database_id).await
+    }
+
+    /// Waits for the turn. Its base is not older than `seen`. The future may be dropped.
+    pub(super) async fn take_turn(
+        self: Arc<Self>,
+        seen: &SqlDatabase,
+    ) -> Result<(Turn, Base), SqlError> {
+        let guard = Arc::clone(&self.turn).lock_owned().await;
+        let full = {
+            let queue = self.queue();
+            let waiting = queue.waiting.as_ref();
+            let full = waiting.filter(|group| group.layer.bytes() > GROUP_BYTES);
+            full.map(Group::ticket)
+        };
+        if let Some(full) = full {
+            let _ = full.outcome().await;
+        }
+        let (resets, tip) = {
+            let mut queue = self.queue();
+            let tip = queue.tip(seen)?;
+            queue.is_taken = true;
+            (queue.resets, tip)
+        };
+        let turn = Turn {
+            writer: Arc::clone(&self),
+            resets,
+            _guard: guard,
+        };
+        if let Some(base) = tip {
+            return Ok((turn, base));
+        }
+        // Only the holder of the turn can begin a group, so nothing is in flight meanwhile.
+        let view = self.view().await?;
+        self.queue().view = Some(Arc::clone(&view));
+        let pages: Arc<dyn Pages> = view;
+        Ok((turn, (pages, None)))
+    }
+
+    /// Proposes group after group, until none waits.
+    async fn fly(self: Arc<Self>, mut view: Arc<SqlView>, mut id: u64, mut layer: Arc<Layer>) {
+        loop {
+            let outcome = self.propose(view, id, layer).await;
+            let after = match outcome {
+                Ok(()) => self.view().await.ok(),
+                Err(_) => None,
+            };
+            let mut queue = self.queue();
+            // The waiting group fits only if no other change has followed this one.
+            queue.view = after.filter(|after| after.database().change_id == id);
+            if let Some(landed) = queue.flying.take() {
+                landed.end(outcome);
+            }
+            if queue.view.is_none() {
+                queue.resets += 1;
+                if let Some(waiting) = queue.waiting.take() {
+                    waiting.end(Err(not_committed()));
+                }
+            }
+            queue.flying = queue.waiting.take();
+            queue.release_view();
+            let (Some(below), Some(next)) = (&queue.view, &queue.flying) else {
+                return;
+            };
+            (view, id, layer) = (Arc::clone(below), next.id, Arc::clone(&next.layer));
+        }
+    }
+
+    async fn propose(
+        &self,
+        view: Arc<SqlView>,
+        id: u64,
+        layer: Arc<Layer>,
+    ) -> Result<(), SqlError> {
+        let parts = runtime::blocking(move || patch::parts(view.database(), &*view, &layer, id));
+        // One part at a time, so that SQL takes little of the room for proposals.
+        for part in parts.await? {
+            self.engine.propose_part(&self.name, part).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Turn {
+    /// Adds the changes of the transaction to a group, and passes the turn on.
+    ///
+    /// # Errors
+    /// When the base of the transaction was given up.
+    pub(super) fn commit(self, layer: Layer) -> Result<Ticket, SqlError> {
+        let mut queue = self.writer.queue();
+        let view = queue.view.clone().filter(|_| queue.resets == self.resets);
+        let view = view.ok_or_else(not_committed)?;
+        if let Some(waiting) = &mut queue.waiting {
+            Arc::make_mut(&mut waiting.layer).absorb(layer);
+            return Ok(waiting.ticket());
+        }
+        let group = Group::new(layer);
+        let ticket = group.ticket();
+        if queue.flying.is_some() {
+            queue.waiting = Some(group);
+        } else {
+            let flight = Arc::clone(&self.writer).fly(view, group.id, Arc::clone(&group.layer));
+            queue.flying = Some(group);
+            drop(queue);
+            drop(runtime::spawn(flight));
+        }
+        Ok(ticket)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut queue = self.writer.queue();
+        queue.is_taken = false;
+        queue.release_view();
+    }
+}
