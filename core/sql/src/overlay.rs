@@ -120,8 +120,8 @@ impl Overlay {
             return Ok(false);
         }
         let page;
-        let (source, start): (&[u8], u64) = match file {
-            Handle::Scratch(number) => (&self.scratch[&number], offset),
+        let (source, start) = match file {
+            Handle::Scratch(number) => (&self.scratch[&number][..], offset),
             Handle::Database => {
                 let start = offset % PAGE_BYTES as u64;
                 let number = pages_before(offset - start)? + 1;
@@ -130,7 +130,7 @@ impl Overlay {
                     (None, Some(base)) => base.page(number)?,
                     (None, None) => return Err(impossible("a read outside a transaction")),
                 };
-                (&page, start)
+                (&page[..], start)
             }
         };
         let source = source.get(start as usize..).unwrap_or_default();

@@ -25,7 +25,9 @@ use crate::ids::{Identity, NodeId};
 use crate::join::JoinLine;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{self, MemberView, SharedView};
-use crate::proto::admin::{Done, RemoveNodeRequest, RotateCaRequest};
+use crate::proto::admin::{
+    Done, ManageSqlRequest, RemoveNodeRequest, RotateCaRequest, SqlReply, SqlRequest,
+};
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
 use crate::runtime::{BoxFuture, watch};
@@ -216,6 +218,19 @@ impl NodeHandle {
     /// the second case.
     pub fn rotate_ca(&self, request: RotateCaRequest) -> BoxFuture<'_, Result<Done, Status>> {
         Box::pin(self.rotator.rotate(request))
+    }
+
+    /// Serves a request for an SQL database. The caller may name any database without its token.
+    pub fn sql(&self, request: SqlRequest) -> BoxFuture<'_, SqlReply> {
+        Box::pin(self.sql.route(request))
+    }
+
+    /// Creates, lists, drops, exports or imports SQL databases.
+    ///
+    /// # Errors
+    /// On a spare, without a quorum, and when the command is refused.
+    pub fn manage_sql(&self, request: ManageSqlRequest) -> BoxFuture<'_, Result<Done, Status>> {
+        Box::pin(self.sql.manage(request))
     }
 
     /// Removes this node from the cluster and waits until the removal is complete.

@@ -27,9 +27,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How long a node that has left its cluster still answers commands.
 const FAREWELL: Duration = Duration::from_millis(300);
-/// The number of threads for blocking work: as many for the node as for its clients. They start on
-/// demand and end when idle. Each database has a thread of its own besides.
-const BLOCKING_THREADS: usize = 2 * CLIENT_SCANS;
+/// The number of threads for blocking work: as many for the node as for its clients, and as many
+/// for SQL. They start on demand and end when idle. Each database has a thread of its own besides.
+const BLOCKING_THREADS: usize = 3 * CLIENT_SCANS;
 
 /// The long help of `quorate start`.
 pub(crate) const ABOUT: &str = "\

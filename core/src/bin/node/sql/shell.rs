@@ -68,23 +68,21 @@ impl Shell<'_> {
         let mut text = String::new();
         loop {
             if is_person {
-                eprint!("{}> ", if text.is_empty() { "sql" } else { "..." });
+                eprint!("{}> ", if text.trim().is_empty() { "sql" } else { "..." });
             }
             let read = io::stdin().read_line(&mut text);
             if read.context(Exit::Failed, "reading standard input")? == 0 {
                 return self.run_to_end(&text);
             }
-            let (statements, rest) = script::split(&text);
+            let (statements, _) = script::split(&text);
+            // Comments behind the last statement stay too, because their end may not have come.
+            let end = |last: &&str| last.as_ptr().addr() - text.as_ptr().addr() + last.len();
+            let ended = statements.last().map_or(0, end);
             match statements.into_iter().try_for_each(|sql| self.execute(sql)) {
                 Err(failure) if is_person => eprintln!("error: {failure}"),
                 outcome => outcome?,
             }
-            // A comment of several lines stays, because its end may not have come.
-            if !rest.is_empty() || text.rfind("/*") <= text.rfind("*/") {
-                text = rest.to_owned();
-            } else {
-                text = "/*".to_owned();
-            }
+            text.drain(..ended);
         }
     }
 
