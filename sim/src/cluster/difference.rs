@@ -18,7 +18,10 @@ const MOST_BYTES: usize = 60;
 /// Tables that hold columns or rows of one node alone, with the queries for their replicated part.
 /// Of the history only the versions after the compacted revision are the same everywhere. The
 /// last four bytes of a stored value are its checksum.
-const PARTLY_LOCAL: [(&str, &str); 3] = [
+const PARTLY_LOCAL: [(&str, &str); 5] = [
+    // The row of a database shows a difference. Obsolete pages are a matter of each node.
+    ("sql_pages", "SELECT db FROM sql_pages LIMIT 0"),
+    ("sql_garbage", "SELECT db FROM sql_garbage LIMIT 0"),
     (
         "keys",
         "SELECT keys.key, head >> 22 AS revision, keys.created, keys.version, keys.lease,

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::node::NodeHandle;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::store::command::Body;
@@ -99,6 +100,34 @@ impl<E: Engine> Cluster<'_, E> {
         let made = made.ok_or(Failure::Unknown)?;
         let (_, token) = made.map_err(|error| Failure::Refused(error.to_string()))?;
         Ok(WallTime::from_millis(token.expires_at_ms))
+    }
+
+    /// Runs a task with the parts of a node to its end.
+    ///
+    /// # Errors
+    /// When the node is not up, or the task does not end in time.
+    pub fn with_node<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &mut self,
+        number: u16,
+        task: impl FnOnce(Arc<NodeHandle>) -> F,
+    ) -> Result<T, Failure> {
+        let host = HostId::new(number);
+        let inner = self.inner(host);
+        let inner = inner.ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
+        let ended = self.world.run(host, TIMEOUT, task(inner));
+        ended.ok_or(Failure::Unknown)
+    }
+
+    /// Starts a task with the parts of a node, if the node is up. It ends with its machine.
+    pub fn spawn_on<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        number: u16,
+        task: impl FnOnce(Arc<NodeHandle>) -> F,
+    ) {
+        let host = HostId::new(number);
+        if let Some(inner) = self.inner(host) {
+            drop(self.world.spawn(host, task(inner)));
+        }
     }
 
     /// Runs a task with a node's replica to its end.

@@ -2,8 +2,8 @@
 //! linked only once for them.
 //!
 //! Most tests run over both engines. `cluster`, `members`, `leases`, `watches`, `faults`,
-//! `timing`, `leaderless`, `intruders` and `damage` test whole clusters. `determinism` repeats
-//! runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
+//! `timing`, `leaderless`, `intruders`, `damage` and `sql` test whole clusters. `determinism`
+//! repeats runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
 //! `kubernetes` tests the supervisor of Kubernetes.
 
 use std::time::Duration;
@@ -39,6 +39,7 @@ mod kubernetes;
 mod leaderless;
 mod leases;
 mod members;
+mod sql;
 mod timing;
 mod watches;
 
