@@ -5,6 +5,8 @@
     clients.py run LIBRARIES QUORATE      runs them with three nodes of the binary QUORATE
     clients.py tls LIBRARIES QUORATE      runs only the part of `run` that uses TLS
     clients.py ask LIBRARIES ENDPOINTS    runs them with a running store, such as a real etcd
+    clients.py install-sql LIBRARIES      installs and builds the clients of libSQL
+    clients.py sql LIBRARIES QUORATE      runs them, and the one for Node over TLS too
 
 Each file in `clients/` is one client. `install` needs python3, npm, go, cargo and mvn. `run` needs
 etcdctl, java, openssl, ip and unshare. QUORATE_CLIENTS=etcdctl,jetcd limits a run to these clients.
@@ -181,6 +183,56 @@ def over_tls(libraries, quorate, folder, processes):
     return status | part("with EC files in their place", "own", address)
 
 
+def install_sql(libraries):
+    """Installs the clients of libSQL into the folder `libraries`."""
+    folder = libraries / "sql"
+    (folder / "src").mkdir(parents=True, exist_ok=True)
+    venv.create(folder / "python", with_pip=True)
+    crate = 'libsql = { version = "0.10", default-features = false, features = ["remote", "tls"] }'
+    (folder / "Cargo.toml").write_text(RUST.replace('etcd-client = "=0.17.0"', crate))
+    shutil.copyfile(CLIENTS / "with_libsql.rs", folder / "src/main.rs")
+    shutil.copyfile(CLIENTS / "with_libsql.mjs", folder / "client.mjs")
+    for command in [
+        ["python/bin/python", "-m", "pip", "install", "--quiet", "libsql"],
+        ["npm", "install", "--silent", "--prefix", ".", "@libsql/client", "drizzle-orm"],
+        ["cargo", "build", "--target-dir", "target"],
+    ]:
+        subprocess.run(command, cwd=folder, check=True)
+
+
+def with_sql(libraries, quorate, folder, processes):
+    """Runs each client of libSQL on a database of its own. It needs the address HOST."""
+    installed = libraries / "sql"
+    node = ["node", installed / "client.mjs"]
+    on_loopback = {
+        "node": node,
+        "python": [installed / "python/bin/python", CLIENTS / "with_libsql.py"],
+        "rust": [installed / "target/debug/client"],
+    }
+    env = {name: value for name, value in os.environ.items() if "proxy" not in name.lower()}
+    status = 0
+    for scheme, host, clients in [("http", "127.0.0.1", on_loopback), ("https", HOST, {"node": node})]:
+
+        def tell(*command):
+            command = [quorate, *command, "--data-dir", folder / scheme]
+            return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+        address = f"{host}:{PORTS[1]}"
+        flags = ["--listen-client", f"{host}:{PORTS[0]}", "--listen-sql", address]
+        processes.start(scheme, quorate, "start", "--data-dir", folder / scheme, *flags)
+        until("the node answers", 30, lambda: tell("status"), processes)
+        if scheme == "https":
+            tell("client-cert", "app", "--out", folder / "files")
+            env["NODE_EXTRA_CA_CERTS"] = str(folder / "files/ca.crt")
+        for name, command in clients.items():
+            arguments = [f"{scheme}://{address}", tell("sql", "create", name).strip()]
+            ended = subprocess.run([*command, *arguments], cwd=folder, env=env, timeout=300)
+            print(f"{name} over {scheme}: {'failed' if ended.returncode else 'succeeded'}")
+            status |= bool(ended.returncode)
+        processes.end(scheme)
+    return status
+
+
 def with_nodes(test, libraries, quorate):
     """Runs a test that starts nodes, and ends them."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="quorate-clients-"))
@@ -197,10 +249,10 @@ def with_nodes(test, libraries, quorate):
     return status
 
 
-def in_own_network(libraries, quorate):
-    """Runs the part with TLS in a network namespace that has the address HOST."""
+def in_own_network(libraries, quorate, part="tls-here"):
+    """Runs a part in a network namespace that has the address HOST."""
     set_up = f'ip link set lo up && ip address add {HOST}/32 dev lo && exec "$@"'
-    again = [sys.executable, __file__, "tls-here", libraries, quorate]
+    again = [sys.executable, __file__, part, libraries, quorate]
     sys.stdout.flush()
     return subprocess.run(["unshare", "-rn", "sh", "-c", set_up, "-", *again]).returncode
 
@@ -220,6 +272,14 @@ def main():
             return in_own_network(pathlib.Path(libraries).resolve(), pathlib.Path(quorate).resolve())
         case ["tls-here", libraries, quorate]:
             return with_nodes(over_tls, pathlib.Path(libraries), pathlib.Path(quorate))
+        case ["install-sql", libraries]:
+            install_sql(pathlib.Path(libraries).resolve())
+            return 0
+        case ["sql", libraries, quorate]:
+            paths = pathlib.Path(libraries).resolve(), pathlib.Path(quorate).resolve()
+            return in_own_network(*paths, "sql-here")
+        case ["sql-here", libraries, quorate]:
+            return with_nodes(with_sql, pathlib.Path(libraries), pathlib.Path(quorate))
         case ["ask", libraries, endpoints]:
             return ask(pathlib.Path(libraries).resolve(), endpoints)
     print(__doc__)
