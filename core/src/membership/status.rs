@@ -18,6 +18,9 @@
 //!                                         // or "unavailable" (no quorum)
 //!   "high_availability": true,
 //!   "alarms": [{"member": "rack-1", "alarm": "NOSPACE"}],
+//!   "findings": [{                        // trouble that does not stop the cluster yet
+//!     "kind": "slow_disk", "member": "rack-1", "trouble": "…", "advice": "…"
+//!   }],
 //!   "leader": "a",                        // null when the responding node knows of none
 //!   "voters": {
 //!     "total": 3, "alive": 3, "needed": 2,
@@ -51,6 +54,8 @@
 //!     "heartbeat_ms": 50.0,               // the interval from which its timeouts follow
 //!     "clock_ahead_ms": 3,                // of the leader's
 //!     "certificate_expires_ms": 1795555555000,
+//!     "cert_file_expires_ms": null,       // of the certificate in its `--cert-file`
+//!     "revision": 42, "compacted_revision": 7, "database_bytes": 65536,
 //!     "other_aims": null                  // its settings, if they differ from the leader's
 //!   }],
 //!   "planner": {"reason": "settled"},     // or {"step": "…"}; see `Reason` for details
@@ -65,6 +70,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::assessment::{AssessedMember, Assessment, quorum};
+use super::findings::Finding;
 use super::health::Contact;
 use super::plan::{Plan, Reason, by_name};
 use super::role::{Duty, Role, Signer};
@@ -73,13 +79,6 @@ use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::proto::etcdserverpb::AlarmMember;
 use crate::proto::store;
 use crate::runtime::WallTime;
-
-/// A clock that is off by more than this causes a warning, because expiry and certificates depend
-/// on clocks.
-const CLOCK_LIMIT_MS: i64 = 1_000;
-
-/// An fsync that takes longer than this causes a warning, because each write waits for one.
-const SYNC_LIMIT_MS: f64 = 100.0;
 
 /// A member with a longer round trip is shown as slow. Default timeouts grow from here on.
 const ROUND_TRIP_LIMIT_MS: f64 = 50.0;
@@ -111,6 +110,8 @@ pub struct Status {
     pub high_availability: bool,
     /// The alarms that keep the cluster from taking writes until an operator ends them.
     pub alarms: Vec<Alarm>,
+    /// Trouble that does not stop the cluster yet. [`Self::compute`] leaves it empty.
+    pub findings: Vec<Finding>,
     /// The leader.
     pub leader: Option<String>,
     /// The votes.
@@ -212,12 +213,20 @@ pub struct NodeReport {
     pub clock_ahead_ms: Option<i64>,
     /// When its certificate expires, in milliseconds since the Unix epoch.
     pub certificate_expires_ms: Option<u64>,
+    /// The same for the certificate in its `--cert-file`, if it has one.
+    pub cert_file_expires_ms: Option<u64>,
+    /// Its current revision, if it has a state.
+    pub revision: Option<i64>,
+    /// Its compacted revision; -1 before the first compaction.
+    pub compacted_revision: Option<i64>,
+    /// The size of its state database, in bytes.
+    pub database_bytes: Option<u64>,
     /// Its settings for the planner, if they differ from the leader's.
     pub other_aims: Option<String>,
 }
 
 impl NodeReport {
-    fn is_slow(&self) -> bool {
+    pub(super) fn is_slow(&self) -> bool {
         let round_trip = self.round_trip_ms;
         round_trip.is_some_and(|took| took > ROUND_TRIP_LIMIT_MS)
     }
@@ -267,6 +276,7 @@ impl Status {
             availability,
             high_availability: availability == Availability::HighlyAvailable,
             alarms: Vec::new(),
+            findings: Vec::new(),
             leader: Some(assessment.leader.to_string()),
             voters,
             failure_domains: domain_status(assessment),
@@ -307,16 +317,6 @@ impl Status {
             }
         }
         self
-    }
-
-    /// How far most clocks of members with data are ahead of the leader's, in milliseconds. The
-    /// leader's clock may be the wrong one.
-    fn usual_clock(&self) -> i64 {
-        let told = self.nodes.iter().filter(|node| node.role.holds_data());
-        let mut ahead: Vec<i64> = told.filter_map(|node| node.report.clock_ahead_ms).collect();
-        ahead.sort_unstable();
-        let middle = ahead.len().saturating_sub(1) / 2;
-        ahead.get(middle).copied().unwrap_or(0)
     }
 
     /// The certificate that expires first, with its member. None before any member has reported.
@@ -447,26 +447,14 @@ impl fmt::Display for Status {
         if let Some(round_trips) = self.round_trips() {
             writeln!(f, "  round trips from the leader: {round_trips}")?;
         }
-        let usual = self.usual_clock();
         for node in &self.nodes {
             let NodeReport {
                 problem,
-                sync_ms,
-                clock_ahead_ms,
                 other_aims,
                 ..
             } = &node.report;
             if let Some(problem) = problem {
                 writeln!(f, "  {}: {problem}", node.name)?;
-            }
-            if let Some(took) = sync_ms.filter(|took| *took > SYNC_LIMIT_MS) {
-                writeln!(f, "  {}: its disk took {took:.0} ms for a sync", node.name)?;
-            }
-            let ahead = clock_ahead_ms.map(|ahead| ahead.saturating_sub(usual));
-            if let Some(ahead) = ahead.filter(|ahead| ahead.saturating_abs() > CLOCK_LIMIT_MS) {
-                let off = span(ahead.unsigned_abs());
-                let side = if ahead < 0 { "behind" } else { "ahead of" };
-                writeln!(f, "  {}: its clock is {off} {side} the others'", node.name)?;
             }
             if let Some(other) = other_aims {
                 writeln!(
@@ -476,6 +464,9 @@ impl fmt::Display for Status {
                 )?;
             }
         }
+        for finding in &self.findings {
+            writeln!(f, "  {finding}")?;
+        }
         if let Some((expires, name)) = self.first_certificate_to_expire() {
             writeln!(
                 f,
@@ -483,17 +474,6 @@ impl fmt::Display for Status {
             )?;
         }
         write!(f, "  planner: {}", self.planner_says)
-    }
-}
-
-/// A number of milliseconds in the unit that people would use.
-fn span(millis: u64) -> String {
-    let whole = |unit: u64| (millis + unit / 2) / unit;
-    match whole(1_000) {
-        seconds @ 0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", whole(60_000)),
-        7_200..172_800 => format!("{} h", whole(3_600_000)),
-        _ => format!("{} days", whole(86_400_000)),
     }
 }
 

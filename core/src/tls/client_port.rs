@@ -26,7 +26,7 @@ use super::provider::api_crypto;
 use super::verifier::{ApiClientVerifier, roots};
 use super::{TlsError, Validity, config};
 use crate::membership::MemberView;
-use crate::runtime::{self, Stream, watch};
+use crate::runtime::{self, Stream, WallTime, watch};
 
 /// How long a client waits at a node that has just joined and has no certificate yet.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -125,6 +125,8 @@ pub struct ClientPort {
     crypto: Arc<CryptoProvider>,
     shown: Source<Arc<SingleCertAndKey>>,
     verifier: Source<Verifier>,
+    /// When the operator's certificate that is in force expires.
+    file_expires: Mutex<Option<WallTime>>,
 }
 
 impl std::fmt::Debug for ClientPort {
@@ -144,6 +146,7 @@ impl ClientPort {
             crypto: api_crypto(),
             shown: Source::new(),
             verifier: Source::new(),
+            file_expires: Mutex::default(),
         };
         if port.settings.callers == Callers::Anyone {
             let anyone = || Ok(WebPkiClientVerifier::no_client_auth());
@@ -158,6 +161,13 @@ impl ClientPort {
     #[must_use]
     pub fn needs_identity(&self) -> bool {
         self.settings.certificate.is_none()
+    }
+
+    /// When the certificate from the operator's file expires. `None` without such a file.
+    #[must_use]
+    pub fn file_expires(&self) -> Option<WallTime> {
+        let expires = self.file_expires.lock();
+        *expires.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the accepted clients depend on a file, so that [`Self::reload`] may end connections.
@@ -185,12 +195,16 @@ impl ClientPort {
             let chain = chain.certificates()?;
             let der = PrivateKeyDer::from_pem_slice(key.content()?);
             let der = der.map_err(|_| key.error("it holds no unencrypted private key in PEM"))?;
-            self.certify(chain, der).map_err(|error| {
+            let validity = chain.first().and_then(|own| Validity::of(own).ok());
+            let shown = self.certify(chain, der).map_err(|error| {
                 key.error(format!(
                     "cannot use it with {}: {error}",
                     files.chain.display()
                 ))
-            })
+            })?;
+            let expires = self.file_expires.lock();
+            *expires.unwrap_or_else(PoisonError::into_inner) = validity.map(|it| it.not_after);
+            Ok(shown)
         })
     }
 

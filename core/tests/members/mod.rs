@@ -20,6 +20,7 @@ mod refusals;
 mod settings;
 mod sql;
 mod stale_view;
+mod status;
 mod unplugged;
 mod unread;
 mod workers;

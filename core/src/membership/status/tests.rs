@@ -1,3 +1,5 @@
+mod findings;
+
 use super::*;
 use crate::membership::{
     Arrival, Configuration, Health, MemberFacts, OwnTerm, Policy, RaftFacts, SaidOfLog, Signer,
@@ -191,22 +193,6 @@ fn round_trips_are_shown_and_a_distant_member_is_slow() {
 }
 
 #[test]
-fn the_wrong_clock_is_named_also_if_it_is_the_leaders() {
-    let mut status = status(&[
-        (1, Role::Voter, "", true),
-        (2, Role::Voter, "", true),
-        (3, Role::Voter, "", true),
-    ]);
-    for (node, ahead) in status.nodes.iter_mut().zip([0, -5_400_000, -5_400_900]) {
-        node.report.clock_ahead_ms = Some(ahead);
-    }
-    let text = status.to_string();
-    let wrong = "node-1: its clock is 90 min ahead of the others'";
-    assert!(text.contains(wrong), "{text}");
-    assert_eq!(text.matches("its clock is").count(), 1, "{text}");
-}
-
-#[test]
 fn a_domain_that_holds_a_majority_is_a_single_point_of_failure() {
     let crowded = status(&[
         (1, Role::Voter, "east", true),
@@ -270,6 +256,7 @@ fn the_json_is_what_the_documentation_says() {
       "availability": "available",
       "high_availability": false,
       "alarms": [],
+      "findings": [],
       "leader": "a",
       "voters": {
         "total": 1,
@@ -314,6 +301,10 @@ fn the_json_is_what_the_documentation_says() {
           "heartbeat_ms": null,
           "clock_ahead_ms": null,
           "certificate_expires_ms": null,
+          "cert_file_expires_ms": null,
+          "revision": null,
+          "compacted_revision": null,
+          "database_bytes": null,
           "other_aims": null
         }
       ],

@@ -84,6 +84,8 @@ impl Inquiry {
         let signed = |time: u64| i64::try_from(time).unwrap_or(i64::MAX);
         let millis = |time: Duration| (time.as_secs_f64() * 1e6).round() / 1e3;
         let pace = self.replica.peers().pace();
+        // Every state has at least revision 1.
+        let has_state = report.revision > 0;
         NodeReport {
             version: Some(printable(&report.version)),
             problem: (!report.problem.is_empty()).then(|| printable(&report.problem)),
@@ -97,6 +99,10 @@ impl Inquiry {
             clock_ahead_ms: Some(signed(report.wall_ms) - signed(runtime::wall().millis())),
             // A node that cannot read its own certificate reports zero.
             certificate_expires_ms: Some(report.certificate_expires_ms).filter(|at| *at > 0),
+            cert_file_expires_ms: Some(report.cert_file_expires_ms).filter(|at| *at > 0),
+            revision: has_state.then_some(report.revision),
+            compacted_revision: has_state.then_some(report.compacted),
+            database_bytes: has_state.then_some(report.database_bytes),
             other_aims: Some(printable(&report.aims))
                 .filter(|said| !said.is_empty() && said != self.status.aims()),
         }

@@ -7,13 +7,14 @@ use super::role_transition::RoleTransition;
 use super::signing_key::SigningKey;
 use crate::ids::NodeId;
 use crate::membership::Signer;
+use crate::membership::findings::{self, Finding, LeaderFacts};
 use crate::membership::rotation::KeyStatus;
 use crate::membership::status::{Availability, Status};
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
 use crate::proto::peer::{KeyReport, ReportResponse};
-use crate::runtime;
+use crate::runtime::{self, WallTime};
 use crate::state::alarms;
 use crate::tls::Validity;
 use crate::transport::Shortages;
@@ -64,10 +65,24 @@ impl StatusBoard {
 
     /// The latest status as a reply message. `None` unless this node leads.
     pub(crate) fn latest_reply(&self) -> Option<StatusReply> {
-        let status = Status::clone(&*self.latest()?);
+        let mut status = Status::clone(&*self.latest()?);
+        status.findings = self.findings(&status);
         let readers = self.node.replica.committed()?;
         let alarms = readers.with(|reader| alarms(reader.connection())).ok()?;
         Some(status_reply(&status.with_alarms(&alarms)))
+    }
+
+    fn findings(&self, status: &Status) -> Vec<Finding> {
+        let roster = self.node.members.roster().unwrap_or_default();
+        let keys = roster.and_then(|roster| roster.cluster?.keys);
+        let keys = keys.unwrap_or_default();
+        let facts = LeaderFacts {
+            now: runtime::wall(),
+            quota_bytes: self.node.config.quota_bytes,
+            compacts: self.node.config.retention.is_some(),
+            issued: &keys.issued,
+        };
+        findings::find(status, &facts)
     }
 
     /// The names of members that have not responded to this leader for a long time.
@@ -184,10 +199,13 @@ impl StatusBoard {
         let expires = self.certificate_validity().not_after;
         let problem = Some(report.problem.clone()).filter(|problem| !problem.is_empty());
         let problems = problem.into_iter().chain(self.shortages.report());
+        let port = self.certificates.client_port();
+        let file_expires = port.and_then(|port| port.file_expires());
         Ok(ReportResponse {
             holds_log: self.role.may_hold_log(),
             holds_signer: self.signing_key.signer() == Signer::Held,
             certificate_expires_ms: expires.millis(),
+            cert_file_expires_ms: file_expires.map_or(0, WallTime::millis),
             keys: view.keys.rotation.is_some().then(|| self.key_report()),
             view_index: view.index.0,
             aims: self.aims.clone(),

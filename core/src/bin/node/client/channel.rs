@@ -2,7 +2,7 @@
 
 use super::endpoint::Endpoint;
 use crate::exit::{Context, Exit, Failure};
-use http::{Request, Response, Uri};
+use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -27,6 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Channel {
     sender: SendRequest<Body>,
     origin: Uri,
+    /// The user token that every request carries.
+    token: Option<HeaderValue>,
 }
 
 impl Channel {
@@ -49,7 +51,16 @@ impl Channel {
         let origin = format!("http://{endpoint}")
             .parse()
             .context(Exit::Usage, &what)?;
-        Ok(Self { sender, origin })
+        Ok(Self {
+            sender,
+            origin,
+            token: None,
+        })
+    }
+
+    /// The same connection, on which every request carries this user token.
+    pub(crate) fn with_token(self, token: Option<HeaderValue>) -> Self {
+        Self { token, ..self }
     }
 
     /// The target of requests, for generated clients that have no method here.
@@ -85,7 +96,10 @@ impl Service<Request<Body>> for Channel {
         self.sender.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if let Some(token) = &self.token {
+            request.headers_mut().insert("token", token.clone());
+        }
         Box::pin(self.sender.send_request(request))
     }
 }

@@ -5,11 +5,13 @@
 //! the named nodes like any client, and shows which of them respond *from here*.
 //!
 //! * `local`: the cluster as its leader sees it, asked through this machine's node
+//! * `login`: the user for `--endpoints`
 //! * `remote`: the cluster as a client sees it
 //! * `view`: the responses of the nodes, and what follows from them
 //! * `yaml`: prints JSON as YAML
 
 mod local;
+mod login;
 mod remote;
 mod view;
 mod yaml;
@@ -27,6 +29,10 @@ Show the members of the cluster, who leads, and how many more may fail.
 `high-availability: yes` means that any one node may fail now. It is computed from the members \
 that answer and have caught up with the log, never from the configuration. \
 core/docs/status.schema.json describes the fields of the JSON.
+
+The command also finds trouble that does not stop the cluster yet, and says what to do: a lost \
+member, a slow disk, a long link, a wrong clock, a certificate near its end, no compaction, a \
+database near its quota, two machines, two failure domains.
 
 Exit code 0: the cluster accepts writes. 4: no node runs here. 8: the cluster accepts no writes, \
 because too few voters answer, there is no leader, an alarm is raised, or the leader's disk is \
@@ -46,6 +52,8 @@ pub(crate) struct Arguments {
         value_name = "HOST:PORT"
     )]
     endpoints: Vec<String>,
+    #[command(flatten)]
+    login: login::Login,
     /// Wait until the cluster accepts writes, and until Kubernetes is ready on this node.
     #[arg(long)]
     wait_ready: bool,
@@ -69,11 +77,12 @@ enum Output {
 
 /// Asks for the status and prints it.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let user = arguments.login.request()?;
     let ask = || {
         if arguments.endpoints.is_empty() {
             local::ask(&arguments.target.data_dir, arguments.wait_ready)
         } else {
-            remote::ask(&arguments.endpoints)
+            remote::ask(&arguments.endpoints, user.as_ref())
         }
     };
     let mut response = ask();

@@ -1,18 +1,25 @@
 //! The cluster as a client sees it. One node names the members, and each member is asked for its
 //! status. A node that cannot be reached from here counts as silent.
 
-use super::Answer;
 use super::view::View;
+use super::{Answer, login};
 use crate::client::{Channel, Endpoint};
 use crate::exit::{Context, Exit, Failure};
+use http::HeaderValue;
+use quorate::etcd_error::EtcdError;
 use quorate::proto::etcdserverpb::cluster_client::ClusterClient;
-use quorate::proto::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
+use quorate::proto::etcdserverpb::{
+    AuthenticateRequest, Member, MemberListRequest, StatusRequest, StatusResponse,
+};
 use std::time::Duration;
 
 /// A node that takes longer counts as silent. Connection and call take three round trips.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
 
-pub(super) fn ask(endpoints: &[String]) -> Result<Answer, Failure> {
+pub(super) fn ask(
+    endpoints: &[String],
+    user: Option<&AuthenticateRequest>,
+) -> Result<Answer, Failure> {
     let parsed = endpoints.iter().map(|typed| Endpoint::parse(typed));
     let (endpoints, errors): (Vec<_>, Vec<_>) = parsed.partition(Result::is_ok);
     let errors: Vec<String> = errors.into_iter().filter_map(Result::err).collect();
@@ -24,7 +31,7 @@ pub(super) fn ask(endpoints: &[String]) -> Result<Answer, Failure> {
         .enable_all()
         .build();
     let runtime = runtime.context(Exit::Failed, "starting the runtime")?;
-    let view = runtime.block_on(look(&endpoints))?;
+    let view = runtime.block_on(look(&endpoints, user))?;
     let refusal = view.survives.is_none().then(|| {
         Failure::new(
             Exit::NoQuorum,
@@ -40,14 +47,14 @@ pub(super) fn ask(endpoints: &[String]) -> Result<Answer, Failure> {
     })
 }
 
-async fn look(endpoints: &[Endpoint]) -> Result<View, Failure> {
+async fn look(endpoints: &[Endpoint], user: Option<&AuthenticateRequest>) -> Result<View, Failure> {
     let mut last = Failure::new(Exit::Usage, "no endpoint is given");
     for endpoint in endpoints {
-        match members(endpoint).await {
-            Ok(members) => {
+        match members(endpoint, user).await {
+            Ok((members, token)) => {
                 let mut responses = Vec::with_capacity(members.len());
                 for member in members {
-                    let response = status_of(&member).await;
+                    let response = status_of(&member, token.as_ref()).await;
                     responses.push((member, response));
                 }
                 return Ok(View::new(&responses));
@@ -58,9 +65,18 @@ async fn look(endpoints: &[Endpoint]) -> Result<View, Failure> {
     Err(last)
 }
 
-async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
+/// The members as `endpoint` names them, and the user's token.
+async fn members(
+    endpoint: &Endpoint,
+    user: Option<&AuthenticateRequest>,
+) -> Result<(Vec<Member>, Option<HeaderValue>), Failure> {
     let what = format!("asking {endpoint} for the members");
     let channel = Channel::connect(endpoint).await?;
+    let token = match user {
+        Some(user) => login::token(&channel, user.clone()).await?,
+        None => None,
+    };
+    let channel = channel.with_token(token.clone());
     let mut cluster = ClusterClient::with_origin(channel.clone(), channel.origin());
     // Serializable, so that a cluster without a quorum can respond.
     let request = cluster.member_list(MemberListRequest {
@@ -69,17 +85,21 @@ async fn members(endpoint: &Endpoint) -> Result<Vec<Member>, Failure> {
     let response = tokio::time::timeout(RESPONSE_LIMIT, request)
         .await
         .context(Exit::Unreachable, &what)?;
-    Ok(response
-        .context(Exit::Unreachable, &what)?
-        .into_inner()
-        .members)
+    match response {
+        Ok(response) => Ok((response.into_inner().members, token)),
+        Err(status) if status.message() == EtcdError::UserEmpty.text() => {
+            Err("authentication is on: give --user NAME:PASSWORD").context(Exit::Refused, &what)
+        }
+        Err(status) => Err(status).context(Exit::Unreachable, &what),
+    }
 }
 
 /// The member's status, from the first of its addresses that responds.
-async fn status_of(member: &Member) -> Option<StatusResponse> {
+async fn status_of(member: &Member, token: Option<&HeaderValue>) -> Option<StatusResponse> {
     for url in &member.client_ur_ls {
         let response = async {
             let channel = Channel::connect(&Endpoint::parse(url).ok()?).await.ok()?;
+            let channel = channel.with_token(token.cloned());
             let response = channel.maintenance().status(StatusRequest {}).await.ok()?;
             Some(response.into_inner())
         };
