@@ -23,7 +23,8 @@ pub enum Callers {
     Api(Right, &'static [&'static str]),
     /// Every client. At the peers' port, [`Rank::Trusted`] members forward these requests.
     Page,
-    /// Every client. Each node has its own metrics, so no node forwards the request.
+    /// Every client. Each node has its own metrics and status page, so no node forwards the
+    /// request.
     Metrics,
     /// Machines without a certificate, at the peers' port.
     Strangers,
@@ -64,7 +65,8 @@ pub enum Rank {
     Leader,
 }
 
-/// Each path and its callers. A path that ends with `/` stands for all paths below it.
+/// Each path and its callers. A path that ends with `/` stands for all paths below it, but the
+/// root stands only for itself.
 #[rustfmt::skip]
 pub const PATHS: &[(&str, Callers)] = &[
     ("/etcdserverpb.KV/Range", Api(User, &["kv/range"])),
@@ -126,6 +128,8 @@ pub const PATHS: &[(&str, Callers)] = &[
     ("/readyz", Page),
     ("/readyz/", Page),
     ("/metrics", Metrics),
+    ("/", Metrics),
+    ("/status.json", Metrics),
 
     ("/quorate.join.v1.Join/Hello", Strangers),
     ("/quorate.join.v1.Join/Submit", Strangers),
@@ -162,7 +166,8 @@ pub const JSON_PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
 /// The callers of a gRPC method or a page. `None` if the table has no such row.
 #[must_use]
 pub fn callers(path: &str) -> Option<Callers> {
-    let covers = |row: &str| row == path || row.ends_with('/') && path.starts_with(row);
+    let covers =
+        |row: &str| row == path || row != "/" && row.ends_with('/') && path.starts_with(row);
     let row = PATHS.iter().find(|(row, _)| covers(row));
     row.map(|(_, callers)| *callers)
 }

@@ -204,6 +204,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Transfers leadership to a voter whose log is as long as the leader's.
     fn move_leader(&self, to: NodeId) -> impl Future<Output = Result<(), EtcdError>> + Send;
 
+    /// The data of the status page, as JSON. `None` for a node without a cluster.
+    fn overview(&self) -> impl Future<Output = Option<String>> + Send {
+        std::future::ready(None)
+    }
+
     /// Adds the node's own metrics to the page `/metrics`.
     fn write_metrics(&self, page: &mut Exposition) -> impl Future<Output = ()> + Send {
         let _ = page;

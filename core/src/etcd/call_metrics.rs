@@ -94,6 +94,11 @@ impl CallMetrics {
         })
     }
 
+    /// How many calls of all methods have begun.
+    pub(super) fn begun(&self) -> u64 {
+        self.0.iter().map(|method| method.started.get()).sum()
+    }
+
     pub(super) fn write(&self, page: &mut Exposition) {
         let methods = || METHODS.iter().zip(&self.0);
         let name = "grpc_server_started_total";

@@ -38,7 +38,7 @@ pub enum Endpoint {
     Json,
     /// A page about the node's health or version.
     Page,
-    /// The page for Prometheus.
+    /// The page for Prometheus, or the status page.
     Metrics,
 }
 

@@ -27,6 +27,7 @@
 //! | `snapshot.rs` | the keyspace as a file of etcd |
 //! | `pages.rs` | `/health`, `/livez`, `/readyz`, `/version` |
 //! | `metrics_page.rs`, `call_metrics.rs`, `watch_metrics.rs` | `/metrics`, and what is counted for it |
+//! | `status_page/` | `/`: the cluster at a glance, for a browser |
 //! | `gateway/` | the same API as JSON, under `/v3/` |
 //! | `convert.rs` | conversion of headers and errors |
 
@@ -57,6 +58,7 @@ mod router;
 mod settings;
 mod shares;
 mod snapshot;
+mod status_page;
 mod watch;
 mod watch_metrics;
 mod watchers;
@@ -143,6 +145,12 @@ impl<B: Backend> ClientApi<B> {
             metrics: ServiceMetrics::new(),
             gateway,
         }
+    }
+
+    /// How many calls clients have begun, those that a spare has forwarded included.
+    #[must_use]
+    pub fn calls_begun(&self) -> u64 {
+        self.metrics.calls.begun()
     }
 
     async fn claim(&self, connection: &Connection, headers: &http::HeaderMap) -> Claim {
@@ -232,7 +240,7 @@ impl<B: Backend> ClientApi<B> {
         self.gateway.in_whole_lines(response, method, version)
     }
 
-    /// Serves a health page or the metrics. They need no user.
+    /// Serves a health page, the status page or the metrics. They need no user.
     async fn page(&self, connection: &Connection, request: Request) -> Response {
         let slot = match self
             .pools
@@ -247,6 +255,8 @@ impl<B: Backend> ClientApi<B> {
         let mut response = if path == "/metrics" {
             let page = self.metrics.page(&*self.backend, &self.limits).await;
             pages::metrics(&head.method, page)
+        } else if status_page::serves(path) {
+            status_page::serve::<B>(&self.backend, &head.method, path).await
         } else {
             let page = pages::serve::<B>(&self.backend, &head.method, path, query).await;
             self.metrics.count_page(path, page.status());

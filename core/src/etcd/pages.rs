@@ -266,7 +266,7 @@ fn text(status: StatusCode, content: String) -> Response<Body> {
     )
 }
 
-fn not_allowed() -> Response<Body> {
+pub(super) fn not_allowed() -> Response<Body> {
     let content = "Method Not Allowed\n".to_owned();
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, content);
     let get = HeaderValue::from_static("GET");
@@ -283,7 +283,7 @@ fn object(fields: &[(&str, &str)]) -> String {
     format!("{{{}}}", fields.join(","))
 }
 
-fn page(status: StatusCode, kind: HeaderValue, content: String) -> Response<Body> {
+pub(super) fn page(status: StatusCode, kind: HeaderValue, content: String) -> Response<Body> {
     let mut response = Response::new(Body::page(content));
     *response.status_mut() = status;
     let headers = response.headers_mut();

@@ -68,6 +68,7 @@ use clients::client_gateway::ClientGateway;
 use clients::etcd_backend::EtcdBackend;
 use clients::forwarding_slots::ForwardingSlots;
 use clients::node_metrics::NodeMetrics;
+use clients::overview::Overview;
 use clients::pages_only::PagesOnly;
 use config::{ClientAccess, MetricsAddress, NodeConfig};
 use directory::first_start;
@@ -261,6 +262,8 @@ impl Node {
         members.learn();
         let quota = handle.config().quota_bytes;
         let quota = quota.map(|bytes| Arc::new(QuotaGuard::new(Arc::clone(replica), bytes)));
+        let overview = Overview::new(Arc::clone(&handle.context), Arc::clone(&handle.status));
+        let overview = Arc::new(overview);
         let backend = EtcdBackend::new(
             Arc::clone(replica),
             Arc::clone(&handle.leases),
@@ -271,6 +274,7 @@ impl Node {
                 node: Arc::clone(&handle.context),
                 status: Arc::clone(&handle.status),
                 admission: Arc::clone(&handle.admission),
+                overview: Arc::clone(&overview),
             },
             quota.clone(),
         );
@@ -310,6 +314,12 @@ impl Node {
         node.serve_clients(client_listener, metrics_listeners, sql_listener);
         node.background = background::start(&node.handle, quota);
         node.background.push(runtime::spawn(pacing));
+        // No browser looks at a simulated node.
+        if !runtime::is_simulated() {
+            let api = Arc::clone(&node.api);
+            let recording = overview.record(move || api.calls_begun());
+            node.background.push(runtime::spawn(recording));
+        }
         node.keeper = Some(runtime::spawn(keeper.run()));
         Ok(node)
     }

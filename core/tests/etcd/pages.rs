@@ -39,7 +39,7 @@ async fn pages_tell_whether_the_node_is_well() {
         ),
         ("/version", 200, version),
         ("/livez/linearizable_read", 404, "404 page not found\n"),
-        ("/", 404, "404 page not found\n"),
+        ("/nothing", 404, "404 page not found\n"),
         ("/livez/", 404, "404 page not found\n"),
         ("/etcdserverpb.KV/Range", 404, "404 page not found\n"),
     ];

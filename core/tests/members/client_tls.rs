@@ -169,7 +169,7 @@ fn the_metrics_port_serves_the_pages_and_nothing_else() {
         stream.read_exact(&mut status).unwrap();
         String::from_utf8_lossy(&status[9..]).into_owned()
     };
-    for page in ["/readyz", "/livez", "/health", "/metrics", "/version"] {
+    for page in ["/readyz", "/livez", "/health", "/metrics", "/version", "/"] {
         eventually(page, || status(&format!("GET {page}")) == "200");
     }
     assert_eq!(status("POST /v3/kv/range"), "404");

@@ -1,8 +1,11 @@
-//! `quorate status` finds trouble, and asks other machines as a user.
+//! `quorate status` finds trouble and asks other machines as a user; the status page's access.
+
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 
 use super::world::{Said, World};
 use super::{REFUSED, USAGE, clients};
-use crate::running::quorate;
+use crate::running::{eventually, quorate};
 
 /// Runs `quorate status --endpoints` against the node `name`.
 fn from_afar(world: &World, name: &str, flags: &[&str]) -> Said {
@@ -46,5 +49,48 @@ fn a_follower_prints_the_leaders_findings_with_advice() {
     let text = world.ask("b", &["status"]).done();
     for advice in ["Add a third machine", "quorate client-cert list"] {
         assert!(text.contains(advice), "{text}");
+    }
+    eventually("it is also found from another machine", || {
+        from_afar(&world, "a", &[])
+            .out
+            .contains("Add a third machine")
+    });
+}
+
+/// The head and the content of the response to a request for a page.
+fn page(world: &World, name: &str, request: &str) -> (String, String) {
+    let mut stream = TcpStream::connect(("127.0.0.1", world.client_port(name))).unwrap();
+    write!(stream, "{request}\r\nConnection: close\r\n\r\n").unwrap();
+    let response = io::read_to_string(stream).unwrap();
+    let (head, content) = response.split_once("\r\n\r\n").unwrap();
+    (head.to_owned(), content.to_owned())
+}
+
+#[test]
+fn every_role_has_a_status_page_with_the_rules_of_metrics_and_without_addresses() {
+    let mut world = World::new();
+    world.start("a", &["start", "--standbys", "0"]);
+    world.join("b", "a", &["--standbys", "0"]);
+    world.join("c", "a", &["--role", "spare", "--standbys", "0"]);
+    clients::enable_authentication(world.channel("a"), "secret");
+    for name in ["a", "b", "c"] {
+        let mut content = String::new();
+        eventually("the node shows itself and the leader's status", || {
+            content = page(&world, name, "GET /status.json HTTP/1.1\r\nHost: localhost").1;
+            let data: serde_json::Value = serde_json::from_str(&content).unwrap();
+            data["node"]["name"] == name && data["status"]["nodes"][2]["contact"] == "responding"
+        });
+        assert!(!content.contains("127.0.0.1"), "{content}");
+        for (request, code) in [
+            ("GET {} HTTP/1.1\r\nHost: localhost", "200"),
+            ("PUT {} HTTP/1.1\r\nHost: localhost", "405"),
+            ("GET {} HTTP/1.1\r\nHost: page.example", "403"),
+            ("GET {} HTTP/1.1\r\nHost: localhost\r\nOrigin: null", "403"),
+        ] {
+            for path in ["/metrics", "/", "/status.json"] {
+                let (head, _) = page(&world, name, &request.replace("{}", path));
+                assert_eq!(&head[9..12], code, "{request} for {path} at {name}");
+            }
+        }
     }
 }

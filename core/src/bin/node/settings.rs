@@ -65,8 +65,9 @@ pub(crate) struct Settings {
     /// name as their user
     #[arg(long, env = "QUORATE_CLIENT_CERT_AUTH", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) client_cert_auth: Option<bool>,
-    /// Further addresses that serve only /metrics, /livez, /readyz, /health and /version, separated
-    /// by commas: `http://HOST:PORT` for everybody, or https for those whom the client port accepts
+    /// Further addresses that serve only the status page, /metrics, /livez, /readyz, /health and
+    /// /version, separated by commas: `http://HOST:PORT` for everybody, or https for those whom the
+    /// client port accepts
     #[arg(
         long,
         env = "QUORATE_LISTEN_METRICS_URLS",

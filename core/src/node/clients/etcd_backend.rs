@@ -557,6 +557,10 @@ impl Backend for EtcdBackend {
         })
     }
 
+    async fn overview(&self) -> Option<String> {
+        Some(self.metrics.overview.json().await)
+    }
+
     async fn write_metrics(&self, page: &mut Exposition) {
         self.metrics.write(page).await;
     }

@@ -11,6 +11,7 @@
 //! | `lease_keeper.rs` | on the leader: counts the time of leases and revokes those that expire |
 //! | `renewal_relay.rs` | on a follower: passes renewals to the leader in batches |
 //! | `node_metrics.rs`, `process_metrics.rs` | the node's part of `/metrics` |
+//! | `overview.rs`, `recent.rs` | the data of the status page, and the last ten minutes for it |
 
 pub(super) mod client_gateway;
 pub(super) mod etcd_backend;
@@ -19,7 +20,9 @@ pub(super) mod index_stamps;
 pub mod jwt;
 pub(super) mod lease_keeper;
 pub(super) mod node_metrics;
+pub(super) mod overview;
 pub(super) mod pages_only;
 pub(super) mod process_metrics;
+mod recent;
 mod renewal_relay;
 pub(super) mod user_tokens;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::overview::Overview;
 use super::process_metrics::write_process;
 use crate::membership::{Role, Status};
 use crate::metrics::{Exposition, Kind};
@@ -23,6 +24,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) status: Arc<StatusBoard>,
     pub(crate) admission: Arc<Admission>,
+    /// The data of the status page.
+    pub(crate) overview: Arc<Overview>,
 }
 
 impl NodeMetrics {

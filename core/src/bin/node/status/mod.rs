@@ -4,12 +4,14 @@
 //! which members respond and which have caught up with the log. With `--endpoints` the command asks
 //! the named nodes like any client, and shows which of them respond *from here*.
 //!
+//! * `findings`: the leader's findings, read from a node's status page
 //! * `local`: the cluster as its leader sees it, asked through this machine's node
 //! * `login`: the user for `--endpoints`
 //! * `remote`: the cluster as a client sees it
 //! * `view`: the responses of the nodes, and what follows from them
 //! * `yaml`: prints JSON as YAML
 
+mod findings;
 mod local;
 mod login;
 mod remote;

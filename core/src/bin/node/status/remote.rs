@@ -2,7 +2,7 @@
 //! status. A node that cannot be reached from here counts as silent.
 
 use super::view::View;
-use super::{Answer, login};
+use super::{Answer, findings, login};
 use crate::client::{Channel, Endpoint};
 use crate::exit::{Context, Exit, Failure};
 use http::HeaderValue;
@@ -40,11 +40,13 @@ pub(super) fn ask(
     });
     let alarm = || Failure::new(Exit::NoQuorum, "an alarm is raised");
     let refusal = refusal.or_else(|| view.has_alarm().then(alarm));
-    Ok(Answer {
+    let mut answer = Answer {
         text: view.table(),
         json: view.json(),
         refusal,
-    })
+    };
+    runtime.block_on(findings::add(&mut answer, &endpoints));
+    Ok(answer)
 }
 
 async fn look(endpoints: &[Endpoint], user: Option<&AuthenticateRequest>) -> Result<View, Failure> {

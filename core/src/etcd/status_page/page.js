@@ -1,0 +1,228 @@
+// Asks the node for status.json every two seconds, and draws it. Texts from the node become text
+// nodes, never markup.
+"use strict";
+
+const POLL_MS = 2000;
+// The node waits up to three seconds for its leader.
+const TIMEOUT_MS = 8000;
+const WINDOW_MS = 10 * 60 * 1000;
+const NONE = "–";
+
+const byId = (id) => document.getElementById(id);
+
+function element(tag, className, ...children) {
+  const made = document.createElement(tag);
+  if (className) made.className = className;
+  made.append(...children);
+  return made;
+}
+
+// Replaces the children of an element, and hides its section if there are none. Equal children
+// stay, so that a reader can select a command and copy it.
+function fill(id, children) {
+  const target = byId(id);
+  const old = [...target.children];
+  const isSame = old.length === children.length && old.every((it, at) => it.isEqualNode(children[at]));
+  if (!isSame) target.replaceChildren(...children);
+  target.closest("section").hidden = children.length === 0;
+}
+
+function say(id, text) {
+  if (byId(id).textContent !== text) byId(id).textContent = text;
+}
+
+// Text in which backticks mark commands.
+const prose = (text) => text.split("`").map((part, at) => (at % 2 ? element("code", "", part) : part));
+
+const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
+const digits = (number) => (number >= 100 ? number.toFixed(0) : String(Number(number.toPrecision(2))));
+const millis = (number) => `${digits(number)} ms`;
+
+function bytes(number) {
+  const power = Math.min(3, Math.floor(Math.log2(Math.max(number, 1)) / 10));
+  return `${digits(number / 1024 ** power)} ${["B", "KiB", "MiB", "GiB"][power]}`;
+}
+
+function span(ms) {
+  const seconds = Math.round(ms / 1000);
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
+}
+
+// The colour and the sentence for the state of the cluster.
+function verdict(status) {
+  if (!status.voters) return ["bad", "This node reaches no leader"];
+  const { survives } = status.voters;
+  switch (status.availability) {
+    case "highly_available":
+      return status.high_availability
+        ? ["good", `Highly available: survives ${count(survives, "failure")}`]
+        : ["doubt", "Only the datastore is highly available"];
+    case "available": return ["doubt", "Available, but survives no failure"];
+    case "read_only": return ["bad", "The cluster takes no writes"];
+    default: return ["bad", "No quorum: the cluster takes no writes"];
+  }
+}
+
+function drawHeader({ node, status }) {
+  const [colour, sentence] = verdict(status);
+  say("node", `Quorate ${node.version} on ${node.name}`);
+  say("verdict", sentence);
+  byId("verdict").className = colour;
+  document.title = `${sentence} · ${node.name}`;
+  if (!status.voters) return say("detail", `${status.reason}.`);
+  const { alive, total, needed } = status.voters;
+  let detail = `Voters: ${alive} of ${total} alive, ${needed} needed.`;
+  if (Object.keys(status.failure_domains.copies).length > 1) {
+    const verb = status.failure_domains.survives_any ? "survives" : "does not survive";
+    detail += ` The cluster ${verb} the loss of any one failure domain.`;
+  }
+  say("detail", `${detail} Planner: ${status.planner_says}.`);
+}
+
+const ALARM_ADVICE = {
+  NOSPACE: "Delete keys, compact and defragment, then run `etcdctl alarm disarm`",
+  CORRUPT: "Compare `etcdctl endpoint hashkv --cluster`, and replace a member that differs",
+};
+
+function drawTrouble(status) {
+  const lines = [];
+  const add = (colour, member, trouble, advice) => {
+    const line = element("li", "", element("span", colour, ...prose(`${member ?? "Cluster"}: ${trouble}.`)));
+    if (advice) line.append(element("span", "soft", ...prose(`${advice}.`)));
+    lines.push(line);
+  };
+  for (const { member, alarm } of status.alarms ?? []) add("bad", member, `alarm ${alarm}`, ALARM_ADVICE[alarm]);
+  if (status.signing_key === false) add("bad", null, "no voter has the signing key", "See `quorate status`");
+  for (const node of status.nodes) if (node.trouble) add("bad", node.name, node.trouble);
+  for (const { member, trouble, advice } of status.findings ?? []) add("doubt", member, trouble, advice);
+  fill("trouble", lines);
+}
+
+// A row of cells, each given as its text and its class.
+function row(columns, cells) {
+  return element("tr", "", ...cells.map(([text, className], at) => {
+    const cell = element("td", className, text);
+    cell.dataset.column = columns[at];
+    return cell;
+  }));
+}
+
+function state(node, status) {
+  if (!node.contact) return ["unknown", "soft"];
+  if (node.contact !== "responding") {
+    return [`${node.contact} for ${span(node.silent_ms)}`, node.contact === "lost" ? "bad" : "doubt"];
+  }
+  if (node.leaving) return ["leaving", "doubt"];
+  if (node.id === status.leader && status.availability !== "unavailable") return ["leads", "good"];
+  return node.role !== "spare" && !node.caught_up ? ["behind", "doubt"] : ["responds"];
+}
+
+function drawMembers(status) {
+  const columns = [...byId("members").closest("table").tHead.rows[0].cells].map((it) => it.textContent);
+  const nodes = [...status.nodes].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  fill("members", nodes.map((node) => {
+    // The last report of a silent member is out of date.
+    const { lag, round_trip_ms: trip } = node.contact === "responding" ? node : {};
+    return row(columns, [
+      [node.name], [node.role ?? NONE], state(node, status), [node.failure_domain || NONE],
+      [lag ?? NONE, "number"], [trip == null ? NONE : millis(trip), "number"], [node.version ?? NONE],
+    ]);
+  }));
+}
+
+const isObject = (value) => value !== null && typeof value === "object";
+const label = (key) => key.charAt(0).toUpperCase() + key.slice(1).replaceAll("_", " ");
+
+// Any JSON value on one line.
+function inline(value) {
+  if (Array.isArray(value)) return value.map(inline).join("; ") || NONE;
+  if (!isObject(value)) return typeof value === "boolean" ? (value ? "yes" : "no") : String(value ?? NONE);
+  const known = Object.entries(value).filter(([, field]) => field !== null && field !== "");
+  return known.map(([key, field]) => `${key.replaceAll("_", " ")} ${inline(field)}`).join(", ");
+}
+
+// Single values share a line, and each list of objects becomes a table.
+function drawKubernetes(kubernetes) {
+  const fields = Object.entries(kubernetes ?? {});
+  const isTable = ([, value]) => Array.isArray(value) && value.some(isObject);
+  const facts = fields.filter((field) => !isTable(field)).map(([key, value]) => `${label(key)}: ${inline(value)}.`);
+  const tables = fields.filter(isTable).map(([, items]) => {
+    const keys = [...new Set(["name", ...items.flatMap(Object.keys)])].filter((key) => items.some((it) => key in it));
+    const columns = keys.map(label);
+    return element("table", "",
+      element("thead", "", element("tr", "", ...columns.map((column) => element("th", "", column)))),
+      element("tbody", "", ...items.map((item) => row(columns, keys.map((key) => [inline(item[key])])))));
+  });
+  fill("kubernetes", fields.length ? [element("p", "", facts.join(" ")), ...tables] : []);
+}
+
+// A line over ten minutes, on an axis from zero to the highest value. A missing value is a gap.
+function plot(title, samples, field, format) {
+  const values = samples.map((sample) => sample[field]).filter((value) => value !== null);
+  const highest = Math.max(0, ...values);
+  let isDrawing = false;
+  let steps = "";
+  for (const { age_ms: age, [field]: value } of samples) {
+    if (value !== null && age <= WINDOW_MS) {
+      const point = `${(100 - (100 * age) / WINDOW_MS).toFixed(2)} ${(100 - (95 * value) / (highest || 1)).toFixed(1)}`;
+      steps += isDrawing ? `L${point}` : `M${point}h0`;
+    }
+    isDrawing = value !== null && steps !== "";
+  }
+  const [svg, path] = ["svg", "path"].map((tag) => document.createElementNS("http://www.w3.org/2000/svg", tag));
+  svg.setAttribute("viewBox", "0 0 100 100");
+  svg.setAttribute("preserveAspectRatio", "none");
+  svg.setAttribute("aria-hidden", "true");
+  path.setAttribute("d", steps);
+  svg.append(path);
+  const [last, peak] = values.length ? [format(values.at(-1)), `highest ${format(highest)}`] : [NONE, "no data"];
+  return element("figure", "",
+    element("figcaption", "", element("span", "", title), element("strong", "", last)),
+    svg,
+    element("p", "axis", ...["10 min ago", peak, "now"].map((text) => element("span", "", text))));
+}
+
+function draw(data) {
+  drawHeader(data);
+  drawTrouble(data.status);
+  drawMembers(data.status);
+  drawKubernetes(data.status.kubernetes);
+  fill("plots", [
+    plot("Requests a second", data.samples, "requests_per_second", digits),
+    plot("Mean fsync of the log", data.samples, "fsync_ms", millis),
+    plot("Size of the database", data.samples, "database_bytes", bytes),
+  ]);
+  fill("changes", data.changes.map(({ age_ms: age, text }) =>
+    element("li", "", element("time", "", `${span(age)} ago`), element("span", "", text))));
+}
+
+let lastHeard = null;
+
+// Old data must not look like a healthy cluster.
+function drawLost() {
+  const since = lastHeard ? ` What follows is from ${lastHeard.toLocaleString()}.` : "";
+  say("lost", `The node does not respond. This page keeps trying.${since}`);
+  document.title = "No response · Quorate";
+}
+
+async function poll() {
+  let isCurrent = false;
+  try {
+    const response = await fetch("status.json", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!response.ok) throw new Error(`status.json: ${response.status}`);
+    draw(await response.json());
+    lastHeard = new Date();
+    isCurrent = true;
+  } catch (error) {
+    console.error(error);
+    drawLost();
+  }
+  byId("lost").hidden = isCurrent;
+  document.body.classList.toggle("stale", !isCurrent);
+  setTimeout(poll, POLL_MS);
+}
+
+poll();

@@ -1,0 +1,157 @@
+//! The data of the status page: the cluster as its leader sees it, and this node's recent past.
+//!
+//! The page needs no user, like `/metrics`. So its data leave out addresses and the state of the
+//! keys, and all requests of one second share one call to the leader.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
+use crate::membership::Role;
+use crate::node::context::NodeContext;
+use crate::node::members::status_board::StatusBoard;
+use crate::raft::journal;
+use crate::runtime::{self, Instant};
+
+/// How often leader and roles are compared. A change that is undone sooner may be missed.
+const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the leader's status is used again.
+const STATUS_LIFE: Duration = Duration::from_secs(1);
+
+/// How long the leader may take. The page waits longer for this node.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Collects what the status page shows.
+pub(crate) struct Overview {
+    node: Arc<NodeContext>,
+    board: Arc<StatusBoard>,
+    recent: Mutex<Recent>,
+    /// The last status, and when it arrived. Locked during a call, so that callers share the call.
+    status: tokio::sync::Mutex<Option<(Instant, Value)>>,
+}
+
+impl Overview {
+    pub(crate) fn new(node: Arc<NodeContext>, board: Arc<StatusBoard>) -> Self {
+        Self {
+            node,
+            board,
+            recent: Mutex::default(),
+            status: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The content of `/status.json`.
+    pub(crate) async fn json(&self) -> String {
+        let status = self.status().await;
+        let name = self.node.members.view().name(self.node.identity().node);
+        let (recent, now) = (self.recent(), runtime::now());
+        let data = json!({
+            "node": { "name": name, "version": env!("CARGO_PKG_VERSION") },
+            "status": status,
+            "samples": recent.samples(now),
+            "changes": recent.changes(now),
+        });
+        data.to_string()
+    }
+
+    /// Records the recent past for as long as the node runs. `requests` counts the clients' calls.
+    pub(crate) async fn record(self: Arc<Self>, requests: impl Fn() -> u64 + Sync) {
+        // A reading may wait for the disk, which must not hide a change of leader.
+        tokio::select! {
+            biased;
+            never = self.record_roles() => match never {},
+            never = self.record_readings(&requests) => match never {},
+        }
+    }
+
+    async fn record_roles(&self) -> Infallible {
+        loop {
+            let roles = self.roles();
+            self.recent().note_roles(runtime::now(), roles);
+            runtime::sleep(ROLE_INTERVAL).await;
+        }
+    }
+
+    async fn record_readings(&self, requests: &(impl Fn() -> u64 + Sync)) -> Infallible {
+        let replica = &self.node.replica;
+        loop {
+            let bytes = replica.report().await.map(|report| report.database_bytes);
+            let syncs = replica.databases().commit_times(&journal::LAYOUT);
+            let reading = Reading {
+                at: runtime::now(),
+                requests: requests(),
+                syncs: syncs.count(),
+                sync_time: syncs.sum(),
+                database_bytes: bytes.ok().filter(|bytes| *bytes > 0),
+            };
+            self.recent().note_reading(reading);
+            runtime::sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    fn recent(&self) -> MutexGuard<'_, Recent> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn roles(&self) -> Roles {
+        let view = self.node.members.view();
+        let members = view
+            .members
+            .iter()
+            .filter_map(|(id, row)| Some((*id, (row.name.clone(), Role::from_stored(row.role)?))));
+        Roles {
+            leader: self.node.leader.get().map(|leader| view.name(leader)),
+            members: members.collect(),
+        }
+    }
+
+    async fn status(&self) -> Value {
+        let mut last = self.status.lock().await;
+        if let Some((at, status)) = &*last
+            && runtime::now().since(*at) < STATUS_LIFE
+        {
+            return status.clone();
+        }
+        let status = match runtime::timeout(LEADER_TIMEOUT, self.board.status()).await {
+            Ok(Ok(reply)) => public(&reply.json),
+            Ok(Err(error)) => Err(error.message().to_owned()),
+            Err(_elapsed) => Err("the leader does not respond".to_owned()),
+        };
+        let status = status.unwrap_or_else(|reason| self.without_leader(&reason));
+        *last = Some((runtime::now(), status.clone()));
+        status
+    }
+
+    /// The status while no leader responds: the members by this node's own view.
+    fn without_leader(&self, reason: &str) -> Value {
+        let view = self.node.members.view();
+        let nodes = view.members.values().map(|row| {
+            let role = Role::from_stored(row.role);
+            json!({ "name": row.name, "role": role, "failure_domain": row.failure_domain })
+        });
+        json!({
+            "availability": "unavailable",
+            "high_availability": false,
+            "leader": null,
+            "reason": reason,
+            "nodes": nodes.collect::<Value>(),
+        })
+    }
+}
+
+/// The leader's status without what only operators may know.
+fn public(json: &str) -> Result<Value, String> {
+    let status = serde_json::from_str::<serde_json::Map<String, Value>>(json);
+    let mut status = status.map_err(|_| "the leader's status cannot be read")?;
+    status.remove("keys");
+    let nodes = status.get_mut("nodes").and_then(Value::as_array_mut);
+    for node in nodes.into_iter().flatten().filter_map(Value::as_object_mut) {
+        node.remove("peer_addresses");
+        node.remove("client_addresses");
+    }
+    Ok(Value::Object(status))
+}

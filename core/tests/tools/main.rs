@@ -1,0 +1,63 @@
+//! Tests that need other people's programs. A test whose program is missing is reported as ignored
+//! and not as passed, which needs a harness of its own.
+//!
+//! | file | what it tests | program |
+//! |---|---|---|
+//! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "these tests run real processes on real files, and end where something is wrong"
+)]
+
+#[path = "../../../reports/tests/pages/chromium.rs"]
+#[allow(
+    dead_code,
+    reason = "shared with the tests of reports, which use more of it"
+)]
+mod chromium;
+mod page;
+#[path = "../ports/mod.rs"]
+mod ports;
+#[path = "../running/mod.rs"]
+mod running;
+#[path = "../members/world.rs"]
+#[allow(
+    dead_code,
+    reason = "shared with the tests of members, which use more of it"
+)]
+mod world;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use libtest_mimic::{Arguments, Trial};
+
+fn main() -> ExitCode {
+    let trials = vec![
+        trial(
+            "the_status_page_follows_the_death_of_nodes",
+            chromium::find(),
+            page::follows_the_death_of_nodes,
+        ),
+        trial(
+            "the_status_page_shows_alarms_and_kubernetes_as_text",
+            chromium::find(),
+            page::shows_alarms_and_kubernetes_as_text,
+        ),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// A test that runs with `program`, and is ignored without it.
+fn trial(name: &str, program: Option<PathBuf>, test: fn(&Path)) -> Trial {
+    let is_missing = program.is_none();
+    if is_missing {
+        eprintln!("NOT RUN, because its program is not in the PATH: {name}");
+    }
+    let run = move || {
+        test(&program.expect("an ignored test was forced to run without its program"));
+        Ok(())
+    };
+    Trial::test(name, run).with_ignored_flag(is_missing)
+}
