@@ -4,6 +4,7 @@
 //! | file | what it tests | program |
 //! |---|---|---|
 //! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
+//! | `units` | the systemd units of the packages | `systemd-analyze` |
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -21,6 +22,7 @@ mod page;
 mod ports;
 #[path = "../running/mod.rs"]
 mod running;
+mod units;
 #[path = "../members/world.rs"]
 #[allow(
     dead_code,
@@ -45,8 +47,20 @@ fn main() -> ExitCode {
             chromium::find(),
             page::shows_alarms_and_kubernetes_as_text,
         ),
+        trial(
+            "systemd_understands_the_units",
+            find("systemd-analyze"),
+            units::are_understood,
+        ),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// The program of this name in the PATH.
+fn find(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
+    files.find(|file| file.is_file())
 }
 
 /// A test that runs with `program`, and is ignored without it.

@@ -16,6 +16,7 @@
 //! * `status`: shows the state of a cluster
 //! * `kubernetes_fetch`: downloads the programs that `kubernetes_releases` lists
 //! * `demo` and `bench`: commands that run clusters of their own; `processes`: the nodes of these
+//! * `systemd`: notifies the service manager; `manuals`: man pages and completions
 //! * `client`: how commands talk to nodes
 //! * `print`: standard output; `exit`: exit codes and messages
 //!
@@ -47,6 +48,7 @@ mod kubernetes;
 mod kubernetes_fetch;
 mod kubernetes_releases;
 mod log;
+mod manuals;
 mod next_steps;
 mod own_address;
 mod print;
@@ -57,6 +59,7 @@ mod settings;
 mod sql;
 mod start;
 mod status;
+mod systemd;
 
 use args::{Cli, Command};
 use std::process::ExitCode;
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
         Command::Kubernetes(command) => kubernetes_fetch::run(&command),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Bench(arguments) => bench::run(&arguments),
+        Command::Manuals(arguments) => manuals::run(&arguments),
     };
     exit::report(outcome)
 }

@@ -8,6 +8,7 @@ use crate::kubernetes::{Checked, Joining, configure};
 use crate::next_steps::NextSteps;
 use crate::print::{self, say};
 use crate::settings::{LogFormat, Settings};
+use crate::systemd::Systemd;
 use crate::{admin, fd_limit, file_modes, log, own_address};
 use clap::Args;
 use quorate::join::driver::JoinError;
@@ -70,6 +71,9 @@ pub(crate) struct StartArguments {
     /// Never create a cluster: the directory must hold a node's data.
     #[arg(long)]
     existing: bool,
+    /// Stop as soon as the cluster is created, so that a service can start the node.
+    #[arg(long, conflicts_with = "existing")]
+    prepare: bool,
     #[command(flatten)]
     settings: Settings,
 }
@@ -90,6 +94,9 @@ pub(crate) struct JoinArguments {
     /// are kept.
     #[arg(long)]
     wipe: bool,
+    /// Stop as soon as the node has joined, so that a service can start it.
+    #[arg(long)]
+    prepare: bool,
     /// How long to keep trying: a number with s, m, h or d behind it.
     #[arg(long, default_value = "60s", value_parser = span)]
     timeout: Duration,
@@ -125,7 +132,7 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
         _ => Beginning::Usual,
     };
     let (config, kubernetes) = configure(arguments.file.complete(arguments.settings)?, None)?;
-    run(config, kubernetes, async move |config| {
+    run(config, kubernetes, arguments.prepare, async move |config| {
         Node::start(config, beginning).await
     })
 }
@@ -152,7 +159,7 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
     } else {
         Wipe::Refuse
     };
-    run(config, kubernetes, async move |config| {
+    run(config, kubernetes, arguments.prepare, async move |config| {
         let members = line.addresses.iter().map(ToString::to_string);
         say!(
             "Contacting cluster at {}",
@@ -211,7 +218,7 @@ fn worker_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).clamp(1, 8))
 }
 
-fn run<F>(mut config: Config, kubernetes: Option<Checked>, begin: F) -> Result<(), Failure>
+fn run<F>(mut config: Config, kubernetes: Option<Checked>, stops_at_once: bool, begin: F) -> Result<(), Failure>
 where
     F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
@@ -257,8 +264,10 @@ where
             print::text(&NextSteps::of(&node, &name, &data_dir).text());
         }
         let handle = node.handle();
+        let systemd = Systemd::ready();
         let (gone, failed) = tokio::select! {
             biased;
+            () = std::future::ready(()), if stops_at_once => (false, None),
             signal = stop.received() => {
                 tracing::info!(signal, "stopping");
                 (false, None)
@@ -272,6 +281,9 @@ where
                 (false, Some(error))
             }
         };
+        if let Some(systemd) = systemd {
+            systemd.stopping();
+        }
         if gone {
             // The client that asked this node to leave still waits for the response.
             tokio::time::sleep(FAREWELL).await;
