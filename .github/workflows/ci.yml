@@ -24,8 +24,9 @@ jobs:
           persist-credentials: false
       # Installs the version of rust-toolchain.toml.
       - run: rustup toolchain install
-      # The tests of real processes need nftables and user namespaces.
+      # The tests of real processes need nftables and user namespaces. Those of the operator's
+      # guide need etcdctl and promtool.
       - run: |
-          sudo apt-get install --yes nftables
+          sudo apt-get install --yes nftables etcd-client promtool
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

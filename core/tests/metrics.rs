@@ -102,6 +102,19 @@ async fn dashboard_asks_only_for_metrics_that_a_node_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_ask_only_for_metrics_that_a_node_has() {
+    let page = page().await;
+    let sampled = sampled(&page);
+    let alerts = include_str!("../docs/alerts.yml").lines();
+    let queries = alerts.filter_map(|line| line.trim().strip_prefix("expr: "));
+    let names: Vec<_> = queries.flat_map(named).collect();
+    assert!(names.len() > 10, "{names:?}");
+    for name in names {
+        assert!(sampled.contains(name), "{name} is not in\n{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_have_the_values_of_a_node_that_is_alone() {
     let page = page().await;
     for line in [

@@ -3,6 +3,7 @@
 //!
 //! | file | what it tests | program |
 //! |---|---|---|
+//! | `guide` | the commands of the operator's guide, and its alerts | `etcdctl`, or `QUORATE_ETCDCTL`; `promtool` |
 //! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
 //! | `units` | the systemd units of the packages | `systemd-analyze` |
 #![allow(
@@ -17,6 +18,7 @@
     reason = "shared with the tests of reports, which use more of it"
 )]
 mod chromium;
+mod guide;
 mod page;
 #[path = "../ports/mod.rs"]
 mod ports;
@@ -36,7 +38,18 @@ use std::process::ExitCode;
 use libtest_mimic::{Arguments, Trial};
 
 fn main() -> ExitCode {
+    let etcdctl = std::env::var_os("QUORATE_ETCDCTL").map(PathBuf::from);
     let trials = vec![
+        trial(
+            "the_commands_of_the_operators_guide_work",
+            etcdctl.or_else(|| find("etcdctl")),
+            guide::commands_work,
+        ),
+        trial(
+            "promtool_accepts_the_alerts",
+            find("promtool"),
+            guide::alerts_are_accepted,
+        ),
         trial(
             "the_status_page_follows_the_death_of_nodes",
             chromium::find(),
