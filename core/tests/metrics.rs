@@ -142,6 +142,20 @@ async fn metrics_have_the_values_of_a_node_that_is_alone() {
     assert_eq!(types.len(), distinct.len(), "{types:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_page_names_the_programs_in_trouble_without_their_logs() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path().join("one"), "one");
+    let node = Node::start(config, Beginning::Usual).await.unwrap();
+    let state = r#"{"troubles": ["one: kubelet: ended: a secret"], "keys_exposed": true}"#;
+    let handle = node.handle();
+    handle.show_kubernetes(move || Box::pin(async move { Some(state.to_owned()) }));
+    let (_, data) = ask(node.client_address(), "GET /status.json", "").await;
+    let shown = r#""kubernetes":{"troubles":["one: kubelet"]}"#;
+    assert!(data.contains(shown), "{data}");
+    node.stop().await;
+}
+
 /// A spare forwards its clients' requests, but not the question how it is itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spare_has_metrics_of_its_own() {

@@ -113,20 +113,20 @@ pub(crate) fn shows_alarms_and_kubernetes_as_text(program: &Path) {
     let added = json!({
         "availability": "read_only",
         "alarms": [{ "member": MARKUP, "alarm": "NOSPACE" }],
-        "kubernetes": {
-            "version": "1.34.3",
-            "members": [{ "name": "a", "programs": [{ "name": "kubelet", "state": MARKUP }] }],
-        },
+    });
+    let kubernetes = json!({
+        "versions": ["1.34.3"], "api_servers": 3, "api_servers_ready": 2, "nodes": 4,
+        "nodes_ready": 4, "troubles": ["b: kubelet", MARKUP],
     });
     browser.ask(&format!(
         "{{ const real = fetch.bind(window); window.fetch = async (...all) => {{ \
            const data = await (await real(...all)).json(); \
-           Object.assign(data.status, {added}); \
+           Object.assign(data.status, {added}); data.kubernetes = {kubernetes}; \
            return Response.json(data); }}; }} 1"
     ));
     shows(browser, "verdict", "takes no writes");
     shows(browser, "trouble", &format!("{MARKUP}: alarm NOSPACE"));
-    for words in ["1.34.3", "kubelet", MARKUP] {
+    for words in ["1.34.3", "2 of 3 API servers", "b: kubelet", MARKUP] {
         shows(browser, "kubernetes", words);
     }
     assert_eq!(browser.ask("document.images.length"), 0);

@@ -52,12 +52,12 @@ function span(ms) {
 }
 
 // The colour and the sentence for the state of the cluster.
-function verdict(status) {
+function verdict(status, kubernetes) {
   if (!status.voters) return ["bad", "This node reaches no leader"];
   const { survives } = status.voters;
   switch (status.availability) {
     case "highly_available":
-      return status.high_availability
+      return !kubernetes || kubernetes.api_servers_ready >= 2
         ? ["good", `Highly available: survives ${count(survives, "failure")}`]
         : ["doubt", "Only the datastore is highly available"];
     case "available": return ["doubt", "Available, but survives no failure"];
@@ -66,8 +66,8 @@ function verdict(status) {
   }
 }
 
-function drawHeader({ node, status }) {
-  const [colour, sentence] = verdict(status);
+function drawHeader({ node, status, kubernetes }) {
+  const [colour, sentence] = verdict(status, kubernetes);
   say("node", `Quorate ${node.version} on ${node.name}`);
   say("verdict", sentence);
   byId("verdict").className = colour;
@@ -133,30 +133,15 @@ function drawMembers(status) {
   }));
 }
 
-const isObject = (value) => value !== null && typeof value === "object";
-const label = (key) => key.charAt(0).toUpperCase() + key.slice(1).replaceAll("_", " ");
-
-// Any JSON value on one line.
-function inline(value) {
-  if (Array.isArray(value)) return value.map(inline).join("; ") || NONE;
-  if (!isObject(value)) return typeof value === "boolean" ? (value ? "yes" : "no") : String(value ?? NONE);
-  const known = Object.entries(value).filter(([, field]) => field !== null && field !== "");
-  return known.map(([key, field]) => `${key.replaceAll("_", " ")} ${inline(field)}`).join(", ");
-}
-
-// Single values share a line, and each list of objects becomes a table.
 function drawKubernetes(kubernetes) {
-  const fields = Object.entries(kubernetes ?? {});
-  const isTable = ([, value]) => Array.isArray(value) && value.some(isObject);
-  const facts = fields.filter((field) => !isTable(field)).map(([key, value]) => `${label(key)}: ${inline(value)}.`);
-  const tables = fields.filter(isTable).map(([, items]) => {
-    const keys = [...new Set(["name", ...items.flatMap(Object.keys)])].filter((key) => items.some((it) => key in it));
-    const columns = keys.map(label);
-    return element("table", "",
-      element("thead", "", element("tr", "", ...columns.map((column) => element("th", "", column)))),
-      element("tbody", "", ...items.map((item) => row(columns, keys.map((key) => [inline(item[key])])))));
-  });
-  fill("kubernetes", fields.length ? [element("p", "", facts.join(" ")), ...tables] : []);
+  if (!kubernetes) return fill("kubernetes", []);
+  const { versions, api_servers: servers, api_servers_ready: serving, nodes, nodes_ready: ready, troubles } = kubernetes;
+  const summary = `Version ${versions.join(" and ")}: ${serving} of ${servers} API servers and ${ready} of ${nodes} nodes are ready.`;
+  const lines = troubles.length
+    ? [...troubles.map((trouble) => element("p", "doubt", trouble)),
+      element("p", "soft", ...prose("These need attention. `quorate status` says why."))]
+    : [element("p", "soft", "No program reports trouble.")];
+  fill("kubernetes", [element("p", "", summary), ...lines]);
 }
 
 // A line over ten minutes, on an axis from zero to the highest value. A missing value is a gap.
@@ -189,7 +174,7 @@ function draw(data) {
   drawHeader(data);
   drawTrouble(data.status);
   drawMembers(data.status);
-  drawKubernetes(data.status.kubernetes);
+  drawKubernetes(data.kubernetes);
   fill("plots", [
     plot("Requests a second", data.samples, "requests_per_second", digits),
     plot("Mean fsync of the log", data.samples, "fsync_ms", millis),

@@ -1,20 +1,22 @@
 //! The data of the status page: the cluster as its leader sees it, and this node's recent past.
 //!
-//! The page needs no user, like `/metrics`. So its data leave out addresses and the state of the
-//! keys, and all requests of one second share one call to the leader.
+//! The page needs no user, like `/metrics`. So its data leave out addresses, the state of the keys
+//! and what programs have logged. All requests of one second share one round of calls to members.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join;
 use serde_json::{Value, json};
 
 use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
 use crate::membership::Role;
+use crate::node::NodeHandle;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
 use crate::raft::journal;
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, BoxFuture, Instant};
 
 /// How often leader and roles are compared. A change that is undone sooner may be missed.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,13 +27,28 @@ const STATUS_LIFE: Duration = Duration::from_secs(1);
 /// How long the leader may take. The page waits longer for this node.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Gets the state of Kubernetes as JSON, within a bounded time. `None` if it does not run.
+pub(crate) type AskKubernetes = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
+impl NodeHandle {
+    /// Lets the status page show Kubernetes. `ask` returns the JSON that `quorate status` has about
+    /// it. A second call has no effect.
+    pub fn show_kubernetes(
+        &self,
+        ask: impl Fn() -> BoxFuture<'static, Option<String>> + Send + Sync + 'static,
+    ) {
+        let _ = self.status.kubernetes.set(Box::new(ask));
+    }
+}
+
 /// Collects what the status page shows.
 pub(crate) struct Overview {
     node: Arc<NodeContext>,
     board: Arc<StatusBoard>,
     recent: Mutex<Recent>,
-    /// The last status, and when it arrived. Locked during a call, so that callers share the call.
-    status: tokio::sync::Mutex<Option<(Instant, Value)>>,
+    /// The last results of [`Self::cluster`], and when they arrived. Locked during the calls, so
+    /// that callers share them.
+    cluster: tokio::sync::Mutex<Option<(Instant, (Value, Value))>>,
 }
 
 impl Overview {
@@ -40,18 +57,19 @@ impl Overview {
             node,
             board,
             recent: Mutex::default(),
-            status: tokio::sync::Mutex::default(),
+            cluster: tokio::sync::Mutex::default(),
         }
     }
 
     /// The content of `/status.json`.
     pub(crate) async fn json(&self) -> String {
-        let status = self.status().await;
+        let (status, kubernetes) = self.cluster().await;
         let name = self.node.members.view().name(self.node.identity().node);
         let (recent, now) = (self.recent(), runtime::now());
         let data = json!({
             "node": { "name": name, "version": env!("CARGO_PKG_VERSION") },
             "status": status,
+            "kubernetes": kubernetes,
             "samples": recent.samples(now),
             "changes": recent.changes(now),
         });
@@ -109,21 +127,40 @@ impl Overview {
         }
     }
 
-    async fn status(&self) -> Value {
-        let mut last = self.status.lock().await;
-        if let Some((at, status)) = &*last
+    /// The leader's status, and the state of Kubernetes or null.
+    async fn cluster(&self) -> (Value, Value) {
+        let mut last = self.cluster.lock().await;
+        if let Some((at, both)) = &*last
             && runtime::now().since(*at) < STATUS_LIFE
         {
-            return status.clone();
+            return both.clone();
         }
+        let (status, kubernetes) = join(self.status(), self.kubernetes()).await;
+        let both = (status, kubernetes.unwrap_or_default());
+        *last = Some((runtime::now(), both.clone()));
+        both
+    }
+
+    /// The state of Kubernetes. Of each trouble only member and program are kept, because the rest
+    /// may quote the program's log.
+    async fn kubernetes(&self) -> Option<Value> {
+        let json = self.board.kubernetes.get()?().await?;
+        let mut state: Value = serde_json::from_str(&json).ok()?;
+        state.as_object_mut()?.remove("keys_exposed");
+        for trouble in state.get_mut("troubles")?.as_array_mut()? {
+            let parts: Vec<&str> = trouble.as_str()?.split(": ").take(2).collect();
+            *trouble = parts.join(": ").into();
+        }
+        Some(state)
+    }
+
+    async fn status(&self) -> Value {
         let status = match runtime::timeout(LEADER_TIMEOUT, self.board.status()).await {
             Ok(Ok(reply)) => public(&reply.json),
             Ok(Err(error)) => Err(error.message().to_owned()),
             Err(_elapsed) => Err("the leader does not respond".to_owned()),
         };
-        let status = status.unwrap_or_else(|reason| self.without_leader(&reason));
-        *last = Some((runtime::now(), status.clone()));
-        status
+        status.unwrap_or_else(|reason| self.without_leader(&reason))
     }
 
     /// The status while no leader responds: the members by this node's own view.

@@ -1,6 +1,6 @@
 //! The status of the cluster as its leader computes it, and this node's own report for the leader.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::certificates::Certificates;
 use super::role_transition::RoleTransition;
@@ -10,6 +10,7 @@ use crate::membership::Signer;
 use crate::membership::findings::{self, Finding, LeaderFacts};
 use crate::membership::rotation::KeyStatus;
 use crate::membership::status::{Availability, Status};
+use crate::node::clients::overview::AskKubernetes;
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
@@ -33,6 +34,8 @@ pub(crate) struct StatusBoard {
     aims: String,
     /// The pools of this node.
     pub(crate) shortages: Shortages,
+    /// Set on a node that runs Kubernetes, for the status page.
+    pub(crate) kubernetes: OnceLock<AskKubernetes>,
 }
 
 impl StatusBoard {
@@ -52,6 +55,7 @@ impl StatusBoard {
             late: Mutex::default(),
             latest: Mutex::default(),
             shortages: Shortages::default(),
+            kubernetes: OnceLock::new(),
         }
     }
 
