@@ -11,6 +11,7 @@
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
 //! `void_lines` tries lines that must admit nobody. `kubernetes` has pretended programs.
+//! `upgrade` makes a node count as an older one.
 
 mod difference;
 mod disaster;
@@ -25,6 +26,7 @@ mod reporting;
 mod requests;
 mod rotation;
 mod service;
+mod upgrade;
 mod view;
 mod void_lines;
 

@@ -5,6 +5,7 @@
 //! `timing`, `leaderless`, `intruders`, `damage` and `sql` test whole clusters. `determinism`
 //! repeats runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
 //! `kubernetes` tests the supervisor of Kubernetes.
+//! `upgrade` restarts the nodes in turn, with mixed feature levels.
 
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ mod leases;
 mod members;
 mod sql;
 mod timing;
+mod upgrade;
 mod watches;
 
 const fn secs(secs: u64) -> Duration {
