@@ -2,7 +2,10 @@
 
 use crate::admin::{client_cert, commands, rotate_ca};
 use crate::exit::Failure;
-use crate::{bench, demo, etcd_flags, kubernetes, kubernetes_fetch, manuals, recover, restore, sql, start, status};
+use crate::{
+    bench, demo, etcd_flags, kubernetes, kubernetes_fetch, manuals, recover, restore, sql, start,
+    status,
+};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 

@@ -218,7 +218,12 @@ fn worker_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).clamp(1, 8))
 }
 
-fn run<F>(mut config: Config, kubernetes: Option<Checked>, stops_at_once: bool, begin: F) -> Result<(), Failure>
+fn run<F>(
+    mut config: Config,
+    kubernetes: Option<Checked>,
+    stops_at_once: bool,
+    begin: F,
+) -> Result<(), Failure>
 where
     F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
