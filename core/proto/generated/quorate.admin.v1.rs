@@ -41,6 +41,8 @@ pub struct AddNodeReply {
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "6")]
     pub alternatives: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "120")]
+    pub opened: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTokensRequest {}
@@ -131,6 +133,62 @@ pub struct RevokeTokenRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DisableAuthRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesStatusRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesStatusReply {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub json: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub ready: bool,
+    #[prost(uint32, tag = "4")]
+    pub api_servers_ready: u32,
+    #[prost(bool, tag = "5")]
+    pub keys_exposed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateKubernetesKeysRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlRequest {
+    #[prost(bytes = "bytes", tag = "3")]
+    pub body: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub stale: bool,
+    #[prost(string, tag = "5")]
+    pub transaction_id: ::prost::alloc::string::String,
+    #[prost(oneof = "sql_request::Caller", tags = "1, 2")]
+    pub caller: ::core::option::Option<sql_request::Caller>,
+}
+/// Nested message and enum types in `SqlRequest`.
+pub mod sql_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Caller {
+        #[prost(string, tag = "1")]
+        Token(::prost::alloc::string::String),
+        #[prost(string, tag = "2")]
+        Database(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlReply {
+    #[prost(uint32, tag = "1")]
+    pub status: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub body: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManageSqlRequest {
+    #[prost(enumeration = "SqlTask", tag = "1")]
+    pub task: i32,
+    #[prost(string, tag = "2")]
+    pub database: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub path: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AvailabilityCode {
@@ -162,6 +220,44 @@ impl AvailabilityCode {
             "AVAILABILITY_CODE_AVAILABLE" => Some(Self::Available),
             "AVAILABILITY_CODE_UNAVAILABLE" => Some(Self::Unavailable),
             "AVAILABILITY_CODE_READ_ONLY" => Some(Self::ReadOnly),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SqlTask {
+    List = 0,
+    Create = 1,
+    Remove = 2,
+    Token = 3,
+    Export = 4,
+    Import = 5,
+}
+impl SqlTask {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::List => "SQL_TASK_LIST",
+            Self::Create => "SQL_TASK_CREATE",
+            Self::Remove => "SQL_TASK_REMOVE",
+            Self::Token => "SQL_TASK_TOKEN",
+            Self::Export => "SQL_TASK_EXPORT",
+            Self::Import => "SQL_TASK_IMPORT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SQL_TASK_LIST" => Some(Self::List),
+            "SQL_TASK_CREATE" => Some(Self::Create),
+            "SQL_TASK_REMOVE" => Some(Self::Remove),
+            "SQL_TASK_TOKEN" => Some(Self::Token),
+            "SQL_TASK_EXPORT" => Some(Self::Export),
+            "SQL_TASK_IMPORT" => Some(Self::Import),
             _ => None,
         }
     }
@@ -512,6 +608,116 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.admin.v1.Admin", "DisableAuth"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn kubernetes_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KubernetesStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KubernetesStatusReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/KubernetesStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "KubernetesStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/Drain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "Drain"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn rotate_kubernetes_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RotateKubernetesKeysRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/RotateKubernetesKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("quorate.admin.v1.Admin", "RotateKubernetesKeys"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn sql(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SqlRequest>,
+        ) -> std::result::Result<tonic::Response<super::SqlReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/Sql",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "Sql"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn manage_sql(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ManageSqlRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/ManageSql",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "ManageSql"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -113,6 +113,8 @@ pub struct MemberView {
     pub trusted_cas: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "60")]
     pub keys: ::core::option::Option<super::super::store::v1::Keys>,
+    #[prost(message, optional, tag = "100")]
+    pub kubernetes: ::core::option::Option<super::super::store::v1::Kubernetes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewTaken {
@@ -181,6 +183,50 @@ pub struct SignerHandOver {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SignerTaken {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Enrolled {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertifyRequest {
+    #[prost(string, tag = "1")]
+    pub purpose: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub public_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertifyReply {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub certificate: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesSecretsRequest {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct KubernetesSecrets {
+    #[prost(message, optional, tag = "1")]
+    pub public: ::core::option::Option<super::super::store::v1::KubernetesKeys>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cluster_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub proxy_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub accounts_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProgramsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProgramsReply {
+    #[prost(string, tag = "1")]
+    pub version: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub api_ready: bool,
+    #[prost(bool, tag = "3")]
+    pub node_ready: bool,
+    #[prost(string, repeated, tag = "4")]
+    pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RoleWanted {
@@ -679,6 +725,117 @@ pub mod membership_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.join.v1.Membership", "Probe"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn enroll(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::super::store::v1::Seat>,
+        ) -> std::result::Result<tonic::Response<super::Enrolled>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Enroll",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Enroll"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn certify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CertifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::CertifyReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Certify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Certify"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn share_secrets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KubernetesSecretsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KubernetesSecrets>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/ShareSecrets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "ShareSecrets"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn programs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProgramsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProgramsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Programs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Programs"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn sql(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::super::admin::v1::SqlRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::admin::v1::SqlReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Sql",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Sql"));
             self.inner.unary(req, path, codec).await
         }
     }

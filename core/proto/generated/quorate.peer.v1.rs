@@ -319,6 +319,8 @@ pub struct ReportResponse {
     pub compares_memory: bool,
     #[prost(message, optional, tag = "60")]
     pub keys: ::core::option::Option<KeyReport>,
+    #[prost(uint64, tag = "150")]
+    pub cert_file_expires_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyReport {

@@ -48,7 +48,7 @@ pub struct Command {
     pub caller: ::core::option::Option<Caller>,
     #[prost(
         oneof = "command::Body",
-        tags = "10, 11, 12, 13, 14, 15, 30, 31, 32, 33, 34, 35, 36, 37, 38, 70, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 40, 41"
+        tags = "10, 11, 12, 13, 14, 15, 30, 31, 32, 33, 34, 35, 36, 37, 38, 70, 100, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 40, 41, 130"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -88,6 +88,8 @@ pub mod command {
         TrustSet(super::TrustSet),
         #[prost(message, tag = "70")]
         KeyChange(super::KeyChange),
+        #[prost(message, tag = "100")]
+        KubernetesChange(super::KubernetesChange),
         #[prost(message, tag = "51")]
         AuthEnable(super::super::super::super::etcdserverpb::AuthEnableRequest),
         #[prost(message, tag = "52")]
@@ -122,6 +124,8 @@ pub mod command {
         LeaseCheckpoint(super::LeaseCheckpoint),
         #[prost(message, tag = "41")]
         Alarm(super::super::super::super::etcdserverpb::AlarmRequest),
+        #[prost(message, tag = "130")]
+        Sql(super::SqlCommand),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -457,12 +461,14 @@ pub struct Cluster {
     pub created_at_ms: u64,
     #[prost(message, optional, tag = "60")]
     pub keys: ::core::option::Option<Keys>,
+    #[prost(message, optional, tag = "100")]
+    pub kubernetes: ::core::option::Option<Kubernetes>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotChunk {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    #[prost(oneof = "snapshot_chunk::Content", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "snapshot_chunk::Content", tags = "2, 3, 4, 5, 130")]
     pub content: ::core::option::Option<snapshot_chunk::Content>,
 }
 /// Nested message and enum types in `SnapshotChunk`.
@@ -477,6 +483,8 @@ pub mod snapshot_chunk {
         Versions(super::SnapshotVersions),
         #[prost(message, tag = "5")]
         End(super::SnapshotEnd),
+        #[prost(message, tag = "130")]
+        Sql(super::SqlPiece),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -565,6 +573,177 @@ pub struct SnapshotEnd {
     #[prost(uint32, tag = "2")]
     pub checksum: u32,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Kubernetes {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<KubernetesSettings>,
+    #[prost(message, optional, tag = "2")]
+    pub keys: ::core::option::Option<KubernetesKeys>,
+    #[prost(message, repeated, tag = "3")]
+    pub seats: ::prost::alloc::vec::Vec<Seat>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesSettings {
+    #[prost(string, tag = "1")]
+    pub pod_range: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service_range: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub upstream_timers: bool,
+    #[prost(bool, tag = "4")]
+    pub foreign_network: bool,
+    #[prost(string, repeated, tag = "5")]
+    pub api_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesKeys {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cluster_ca: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub proxy_ca: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub accounts_key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub exposed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Seat {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(fixed32, tag = "2")]
+    pub address: u32,
+    #[prost(uint32, tag = "3")]
+    pub api_port: u32,
+    #[prost(uint32, tag = "4")]
+    pub api_minor: u32,
+    #[prost(uint32, tag = "5")]
+    pub kubelet_minor: u32,
+    #[prost(uint32, tag = "6")]
+    pub subnet: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KubernetesChange {
+    #[prost(oneof = "kubernetes_change::Change", tags = "1, 2, 3")]
+    pub change: ::core::option::Option<kubernetes_change::Change>,
+}
+/// Nested message and enum types in `KubernetesChange`.
+pub mod kubernetes_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        Enable(super::KubernetesSettings),
+        #[prost(message, tag = "2")]
+        Keys(super::KubernetesKeys),
+        #[prost(message, tag = "3")]
+        Seat(super::Seat),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SqlCommand {
+    #[prost(string, tag = "1")]
+    pub database: ::prost::alloc::string::String,
+    #[prost(oneof = "sql_command::Action", tags = "2, 3, 4, 5, 6")]
+    pub action: ::core::option::Option<sql_command::Action>,
+}
+/// Nested message and enum types in `SqlCommand`.
+pub mod sql_command {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Action {
+        #[prost(message, tag = "2")]
+        Create(super::SqlCreate),
+        #[prost(message, tag = "3")]
+        Remove(super::SqlNothing),
+        #[prost(message, tag = "4")]
+        Change(super::SqlChange),
+        #[prost(bytes, tag = "5")]
+        TokenHash(::prost::bytes::Bytes),
+        #[prost(message, tag = "6")]
+        Sweep(super::SqlNothing),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlNothing {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlCreate {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub token_hash: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SqlChange {
+    #[prost(fixed64, tag = "1")]
+    pub database_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub base: u64,
+    #[prost(fixed64, tag = "3")]
+    pub id: u64,
+    #[prost(uint32, tag = "4")]
+    pub part: u32,
+    #[prost(bool, tag = "5")]
+    pub more: bool,
+    #[prost(uint32, tag = "6")]
+    pub pages: u32,
+    #[prost(message, repeated, tag = "7")]
+    pub patches: ::prost::alloc::vec::Vec<SqlPatch>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlPatch {
+    #[prost(uint32, tag = "1")]
+    pub page: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub ranges: ::prost::bytes::Bytes,
+    #[prost(fixed32, tag = "3")]
+    pub checksum: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlDatabase {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub token_hash: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    #[prost(fixed64, tag = "5")]
+    pub change_id: u64,
+    #[prost(uint32, tag = "6")]
+    pub pages: u32,
+    #[prost(message, optional, tag = "7")]
+    pub staged: ::core::option::Option<SqlStaged>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlStaged {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint32, tag = "3")]
+    pub parts: u32,
+    #[prost(uint32, tag = "4")]
+    pub last_page: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SqlPiece {
+    #[prost(message, repeated, tag = "1")]
+    pub databases: ::prost::alloc::vec::Vec<SqlDatabase>,
+    #[prost(message, repeated, tag = "2")]
+    pub pages: ::prost::alloc::vec::Vec<SqlPage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlPage {
+    #[prost(fixed64, tag = "1")]
+    pub database_id: u64,
+    #[prost(uint32, tag = "2")]
+    pub page: u32,
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub body: ::prost::bytes::Bytes,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Target {
@@ -572,6 +751,7 @@ pub enum Target {
     System = 1,
     Keyspace = 2,
     Auth = 3,
+    Sql = 130,
 }
 impl Target {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -584,6 +764,7 @@ impl Target {
             Self::System => "TARGET_SYSTEM",
             Self::Keyspace => "TARGET_KEYSPACE",
             Self::Auth => "TARGET_AUTH",
+            Self::Sql => "TARGET_SQL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -593,6 +774,7 @@ impl Target {
             "TARGET_SYSTEM" => Some(Self::System),
             "TARGET_KEYSPACE" => Some(Self::Keyspace),
             "TARGET_AUTH" => Some(Self::Auth),
+            "TARGET_SQL" => Some(Self::Sql),
             _ => None,
         }
     }
