@@ -711,7 +711,7 @@ fn inherent_type(line: &str) -> Option<String> {
 }
 
 /// The rooms of the node, each of which imports only from those before it.
-const ROOMS: [&str; 19] = [
+const ROOMS: [&str; 20] = [
     "proto",
     "ids",
     "etcd_error",

@@ -51,11 +51,13 @@ impl SqlError {
 impl From<rusqlite::Error> for SqlError {
     fn from(error: rusqlite::Error) -> Self {
         let (code, message) = match error {
-            rusqlite::Error::SqliteFailure(failure, Some(text)) => (failure.extended_code, text),
+            rusqlite::Error::SqliteFailure(failure, Some(text)) => {
+                (failure.extended_code.get(), text)
+            }
             // Its own text would repeat the whole statement.
-            rusqlite::Error::SqlInputError { error, msg, .. } => (error.extended_code, msg),
+            rusqlite::Error::SqlInputError { error, msg, .. } => (error.extended_code.get(), msg),
             rusqlite::Error::SqliteFailure(failure, None) => {
-                (failure.extended_code, failure.to_string())
+                (failure.extended_code.get(), failure.to_string())
             }
             other => (ffi::SQLITE_ERROR, other.to_string()),
         };

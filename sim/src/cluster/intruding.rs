@@ -207,6 +207,7 @@ impl<E: Engine> Cluster<'_, E> {
             timing: self.timing,
             standbys: self.options.standbys,
             failure_domain: String::new(),
+            kubernetes: false,
         };
         let mut config = config(INTRUDERS, &settings);
         config.data_dir = format!("/{name}").into();

@@ -60,6 +60,7 @@ impl<E: Engine> Cluster<'_, E> {
             timing: self.timing,
             standbys: self.options.standbys,
             failure_domain: String::new(),
+            kubernetes: false,
         };
         let config = config(INTRUDERS, &settings);
         self.start_intruders();

@@ -15,8 +15,8 @@ use crate::membership::Role;
 use crate::node::NodeHandle;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
-use crate::raft::journal;
 use crate::runtime::{self, BoxFuture, Instant};
+use crate::storage::file_names::LOG_HEAD;
 
 /// How often leader and roles are compared. A change that is undone sooner may be missed.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ impl Overview {
         let replica = &self.node.replica;
         loop {
             let bytes = replica.report().await.map(|report| report.database_bytes);
-            let syncs = replica.databases().commit_times(&journal::LAYOUT);
+            let syncs = replica.databases().commit_times(LOG_HEAD);
             let reading = Reading {
                 at: runtime::now(),
                 requests: requests(),

@@ -118,7 +118,7 @@ fn differences(before: &Roles, after: &Roles) -> Vec<String> {
         match before.members.get(id) {
             None => found.push(format!("{name} joined, and is a {role}")),
             Some((_, old)) if old != role => {
-                found.push(format!("{name}, a {old}, became a {role}"))
+                found.push(format!("{name}, a {old}, became a {role}"));
             }
             Some(_) => {}
         }

@@ -17,7 +17,7 @@ use crate::ids::NodeId;
 use crate::membership::{Address, MemberView, addresses};
 use crate::node::NodeError;
 use crate::node::config::{FindAddress, NodeConfig};
-use crate::runtime::{self, BoxFuture, Listener, Stream};
+use crate::runtime::{BoxFuture, Listener, Stream};
 
 /// This node's peer addresses, and the means to open one on the network.
 pub(crate) struct PeerPort {
