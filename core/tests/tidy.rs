@@ -467,6 +467,42 @@ fn a_markdown_file_has_one_title() {
 }
 
 #[test]
+fn the_readme_is_a_front_page() {
+    let lines = include_str!("../../README.md").lines().count();
+    assert!(lines <= 200, "{lines} lines: move some into core/docs");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "a test that reads real files")]
+fn a_link_leads_to_a_file_and_to_its_heading() {
+    let anchor = |heading: &str| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase();
+        let kept = words.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
+        kept.replace(' ', "-")
+    };
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| source.is("md")) {
+        let own = root().join(&source.path);
+        let links = source.text.split("](").skip(1);
+        let links = links.filter_map(|rest| Some(rest.split_once(')')?.0));
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => own.clone(),
+                _ => own.with_file_name(file),
+            };
+            let text = fs::read_to_string(&target).unwrap_or_default();
+            let mut headings = text.lines().filter(|line| line.starts_with('#'));
+            let has_heading = heading.is_empty() || headings.any(|line| anchor(line) == heading);
+            if fs::metadata(&target).is_err() || !has_heading {
+                found.push(format!("{}: {link}", source.path));
+            }
+        }
+    }
+    assert_none("Links lead somewhere.", &found);
+}
+
+#[test]
 fn a_folder_opens_with_a_map_of_its_files() {
     let sources = sources();
     let mut found = Vec::new();

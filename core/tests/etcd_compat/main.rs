@@ -14,14 +14,14 @@
 //! | `queues` | Lock and Election |
 //! | `users` | Auth: what each user may do while users, roles and rights change |
 //! | `operators` | Maintenance and Cluster |
-//! | `readme` | the commands of the README in the real `etcdctl` |
+//! | `tour` | the commands of `core/docs/tour.md` in the real `etcdctl` |
 //! | `moving` | a keyspace that moves by snapshots between etcd and ours |
 //!
 //! `pair` makes each call to both, and `server` starts processes. Calls follow from fixed seeds.
 //! Where ours differs from etcd on purpose, the file that compares says so.
 //!
-//! The real `etcdctl`, from `QUORATE_ETCDCTL` or the PATH, also runs the tour of the README, and
-//! must print the same for three nodes, formed as in the README, as for a real etcd.
+//! The real `etcdctl`, from `QUORATE_ETCDCTL` or the PATH, also runs the tour, and
+//! must print the same for three nodes, formed as in the tour, as for a real etcd.
 //!
 //! With `etcdutl` too, from `QUORATE_ETCDUTL` or the PATH, a keyspace moves from a real etcd to
 //! ours and back by snapshots.
@@ -51,11 +51,11 @@ mod pair;
 #[path = "../ports/mod.rs"]
 mod ports;
 mod queues;
-mod readme;
 #[path = "../running/mod.rs"]
 mod running;
 mod server;
 mod streams;
+mod tour;
 mod users;
 #[path = "../members/world.rs"]
 #[allow(
@@ -135,9 +135,7 @@ fn main() -> ExitCode {
     };
     let etcdctl = find("QUORATE_ETCDCTL", "etcdctl").filter(runs);
     if etcdctl.is_none() {
-        eprintln!(
-            "THE README'S TOUR IS NOT TAKEN: no etcdctl is in the PATH (Debian: etcd-client)."
-        );
+        eprintln!("THE TOUR IS NOT TAKEN: no etcdctl is in the PATH (Debian: etcd-client).");
     }
     let etcdutl = find("QUORATE_ETCDUTL", "etcdutl").filter(runs);
     if etcdutl.is_none() {
@@ -164,17 +162,15 @@ fn main() -> ExitCode {
     }
     let (lacks_ctl, lacks_one) = (etcdctl.is_none(), etcdctl.is_none() || etcd.is_none());
     let (for_the_tour, for_three) = (etcdctl.clone(), etcdctl.zip(etcd));
-    let tour = move || readme::the_tour(&for_the_tour.expect(FORCED));
+    let tour = move || tour::the_tour(&for_the_tour.expect(FORCED));
     let three = move || {
         let (etcdctl, etcd) = for_three.expect(FORCED);
-        readme::the_three_nodes(&etcdctl, &etcd)
+        tour::the_three_nodes(&etcdctl, &etcd)
     };
-    trials.push(
-        Trial::test("etcdctl_takes_the_tour_of_the_readme", tour).with_ignored_flag(lacks_ctl),
-    );
+    trials.push(Trial::test("etcdctl_takes_the_tour", tour).with_ignored_flag(lacks_ctl));
     trials.push(
         Trial::test(
-            "etcdctl_sees_no_difference_at_three_nodes_of_the_readme",
+            "etcdctl_sees_no_difference_at_three_nodes_of_the_tour",
             three,
         )
         .with_ignored_flag(lacks_one),

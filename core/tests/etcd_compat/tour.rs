@@ -1,4 +1,4 @@
-//! Runs the commands of the README in a shell and checks what a user sees.
+//! Runs the commands of `core/docs/tour.md` in a shell and checks what a user sees.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -11,11 +11,10 @@ use super::pair::ready;
 use super::runtime;
 use super::server::{Server, free_address};
 
-/// The first commands under a heading of the README.
+/// The first commands under a heading of the tour.
 fn block(heading: &str) -> Result<String, Failed> {
-    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
-    let readme = std::fs::read_to_string(readme)?;
-    let (_, rest) = readme.split_once(heading).ok_or("no such heading")?;
+    let tour = include_str!("../../docs/tour.md");
+    let (_, rest) = tour.split_once(heading).ok_or("no such heading")?;
     let (_, rest) = rest.split_once("```sh\n").ok_or("no commands")?;
     let (block, _) = rest.split_once("```").ok_or("no end")?;
     Ok(block.to_owned())
@@ -37,7 +36,7 @@ fn typed(line: &str, etcdctl: &Path, endpoint: &str) -> Result<Output, Failed> {
     Ok(said)
 }
 
-/// Expected output of some commands of the README, by their beginning. The others only have to
+/// Expected output of some commands of the tour, by their beginning. The others only have to
 /// succeed.
 const SAID: [(&str, &str); 6] = [
     ("etcdctl put", "OK\n"),
@@ -48,7 +47,7 @@ const SAID: [(&str, &str); 6] = [
     ("etcdctl del", "1\ngreeting\nhi\n"),
 ];
 
-/// Runs each line of the README's tour in a shell.
+/// Runs each line of the tour in a shell.
 pub(crate) fn the_tour(etcdctl: &Path) -> Result<(), Failed> {
     let tour = block("## A tour with etcdctl")?;
     let server = Server::quorate();
@@ -294,7 +293,7 @@ impl Formed {
         command
     }
 
-    /// Repeats a command until it succeeds. If the README promises high availability, it checks
+    /// Repeats a command until it succeeds. If the tour promises high availability, it checks
     /// that too.
     fn until_it_succeeds(&self, words: &[String], promised: &str) -> Result<String, Failed> {
         const PROMISE: &str = "high-availability: yes";
