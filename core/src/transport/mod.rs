@@ -28,13 +28,14 @@
 //! | `deadline.rs` | the `grpc-timeout` header |
 //! | `protocol_sniff.rs` | HTTP/2 or HTTP/1.1, by the first bytes |
 //! | `secure.rs` | [`Secure`] and [`Dial`]: where TLS comes in |
-//! | `uds_authority.rs` | clients on a Unix socket, which send a path as `:authority` |
+//! | `authority.rs` | clients that send a path or a URL as `:authority` |
 //! | `channel.rs` | [`Channel`]: the client half |
 //! | `hyper_rt.rs` | hyper's executor and timer, from the runtime |
 //!
 //! A request's future is polled once on the connection's own task. It becomes a task of its own
 //! only if it has to wait (`hyper_rt.rs` says why).
 
+mod authority;
 mod body;
 mod channel;
 mod client_memory;
@@ -59,7 +60,6 @@ mod shortages;
 #[cfg(test)]
 mod tests;
 mod tracked;
-mod uds_authority;
 mod write_buffer;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -8,6 +8,7 @@ use std::io::{self, Cursor};
 
 use tokio::io::AsyncReadExt as _;
 
+use super::authority::with_valid_first_authority;
 use crate::runtime::Stream;
 
 const HTTP2: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -19,7 +20,8 @@ pub(super) enum Protocol {
     Http2,
 }
 
-/// Reads until the protocol is known. The returned stream yields those bytes again.
+/// Reads until the protocol is known. The returned stream yields those bytes again, and its first
+/// request has a valid `:authority`.
 pub(super) async fn detect(mut stream: impl Stream) -> io::Result<(Protocol, impl Stream)> {
     let mut read = [0; HTTP2.len()];
     let mut end = 0;
@@ -37,6 +39,7 @@ pub(super) async fn detect(mut stream: impl Stream) -> io::Result<(Protocol, imp
     };
     let (reader, writer) = tokio::io::split(stream);
     let reader = Cursor::new(read[..end].to_vec()).chain(reader);
+    let reader = with_valid_first_authority(reader);
     Ok((protocol, tokio::io::join(reader, writer)))
 }
 

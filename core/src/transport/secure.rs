@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::uds_authority::with_valid_authority;
+use super::authority::with_valid_authority;
 use crate::runtime::{self, Stream};
 use crate::tls::ClientPort;
 use crate::tls::handshake::{Accepted, NodeDial, NodeTls, Peer};

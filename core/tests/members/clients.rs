@@ -1,7 +1,7 @@
 //! Clients of the etcd API, with and without certificates, and a member of another cluster.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ pub(crate) fn login(channel: Channel, password: &str) -> String {
     answer.unwrap().into_inner().token
 }
 
-fn with_token<T>(message: T, token: &str) -> Request<T> {
+pub(crate) fn with_token<T>(message: T, token: &str) -> Request<T> {
     let mut request = Request::new(message);
     let token = token.parse().unwrap();
     request.metadata_mut().insert("token", token);
@@ -265,13 +265,20 @@ pub(crate) fn refusal(world: &World, node: &str, client: &str) -> String {
 /// Reads a key as etcdctl does on a Unix socket, with the path as `:authority`. Returns the type of
 /// the first frame of the answer.
 pub(crate) fn range_with_a_path_for_a_host(socket: &Path) -> u8 {
+    let stream = UnixStream::connect(socket).unwrap();
+    let timeout = Some(Duration::from_secs(30));
+    stream.set_read_timeout(timeout).unwrap();
+    range_with_authority(stream, socket.to_str().unwrap())
+}
+
+/// Reads a key with any text as `:authority`. Returns the type of the first frame of the response.
+pub(crate) fn range_with_authority(mut stream: impl io::Read + io::Write, authority: &str) -> u8 {
     const HEADERS: u8 = 1;
-    let path = socket.to_str().unwrap().as_bytes();
     // :method POST, :scheme http, then :path, :authority, content-type and te.
     let mut block = vec![0x83, 0x86];
     for (name, value) in [
         (4, &b"/etcdserverpb.KV/Range"[..]),
-        (1, path),
+        (1, authority.as_bytes()),
         (31, b"application/grpc"),
     ] {
         block.extend([0x40 | name, u8::try_from(value.len()).unwrap()]);
@@ -289,10 +296,6 @@ pub(crate) fn range_with_a_path_for_a_host(socket: &Path) -> u8 {
     bytes.extend(frame(HEADERS, 4, 1, &block));
     // A message of two bytes that reads the empty key.
     bytes.extend(frame(0, 1, 1, &[0, 0, 0, 0, 2, 0x0a, 0]));
-    let mut stream = UnixStream::connect(socket).unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(30)))
-        .unwrap();
     stream.write_all(&bytes).unwrap();
     loop {
         let mut header = [0; 9];

@@ -1,11 +1,12 @@
 //! What the packages rely on: notifications of systemd, `--prepare`, the settings file, manuals.
 
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use super::world::{Said, World, node};
-use super::{get, put};
+use super::{clients, get, put};
 use crate::running::quorate;
 
 #[test]
@@ -62,6 +63,16 @@ fn every_example_of_the_settings_file_is_accepted() {
     let start = ["start", "--existing", "--config", file.to_str().unwrap()];
     let said = world.ask("missing", &start);
     assert_eq!(said.code, Some(super::DATA_DIRECTORY), "{said:?}");
+}
+
+/// The guide uses the `etcdctl` of Debian, which sends that with `--cluster`.
+#[test]
+fn a_request_with_a_url_as_its_authority_is_served() {
+    const HEADERS: u8 = 1;
+    let world = World::cluster(&["a"]);
+    let stream = TcpStream::connect(("127.0.0.1", world.client_port("a"))).unwrap();
+    let first_frame = clients::range_with_authority(stream, "http://127.0.0.1:2379");
+    assert_eq!(first_frame, HEADERS);
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Rewrites `:authority` for clients on a Unix socket.
+//! Rewrites `:authority` for clients that send a path or a URL there.
 //!
-//! An HTTP/2 request names its host in `:authority`. gRPC clients, etcd's among them, put the
-//! socket's path there. h2 resets each such stream with `PROTOCOL_ERROR`, because a host has no
-//! slashes, and has no setting to allow it. The name means nothing on a socket, so it is replaced
-//! before h2 reads it.
+//! An HTTP/2 request names its host in `:authority`. On a Unix socket gRPC clients put the socket's
+//! path there. `etcdctl` 3.4 puts a whole URL there for calls to one member, as in `defrag
+//! --cluster`. h2 resets each such stream with `PROTOCOL_ERROR`, because a host has no slashes, and
+//! has no setting to allow it. The node does not use the name, so it is replaced before h2 reads
+//! it.
 //!
 //! Headers are compressed with a table that both sides keep (RFC 7541), in which an entry takes the
 //! length of its name and value. The replacement has *the same length*, so both tables drop the
@@ -43,11 +44,24 @@ pub(super) fn with_valid_authority(stream: Box<dyn Stream>) -> Box<dyn Stream> {
     Box::new(tokio::io::join(Named::new(reader), writer))
 }
 
+/// The same reader, with a valid `:authority` in the first request. Later bytes are not copied or
+/// parsed. That is enough for `etcdctl`, which opens a connection for each call to one member.
+pub(super) fn with_valid_first_authority<S: AsyncRead + Unpin>(
+    reader: S,
+) -> impl AsyncRead + Unpin {
+    Named {
+        is_once: true,
+        ..Named::new(reader)
+    }
+}
+
 /// A stream that replaces `:authority` in the HTTP/2 requests that are read from it.
 #[derive(Debug)]
 struct Named<S> {
     stream: S,
     state: State,
+    /// Whether only the first request is rewritten.
+    is_once: bool,
     /// Bytes that were read, with an incomplete frame.
     input: BytesMut,
     /// Bytes to be passed on.
@@ -63,7 +77,7 @@ enum State {
     Frame,
     /// This many bytes of a frame that passes unchanged.
     Rest(usize),
-    /// Any bytes: it is another protocol.
+    /// Any bytes: it is another protocol, or nothing more is rewritten.
     Anything,
 }
 
@@ -72,6 +86,7 @@ impl<S> Named<S> {
         Self {
             stream,
             state: State::Preface,
+            is_once: false,
             input: BytesMut::new(),
             output: BytesMut::new(),
         }
@@ -102,6 +117,9 @@ impl<S> Named<S> {
                         match renamed(&frame) {
                             Some(other) => self.output.extend_from_slice(&other),
                             None => self.output.extend_from_slice(&frame),
+                        }
+                        if self.is_once {
+                            self.state = State::Anything;
                         }
                     }
                     Some((_, length)) => self.state = State::Rest(FRAME_HEADER + length),
@@ -265,6 +283,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Named<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if matches!(this.state, State::Anything) && this.output.is_empty() {
+            // An idle connection keeps no buffers.
+            (this.input, this.output) = (BytesMut::new(), BytesMut::new());
+            return Pin::new(&mut this.stream).poll_read(context, buffer);
+        }
         while this.output.is_empty() {
             let mut chunk = [0; 8 * 1024];
             let mut read = ReadBuf::new(&mut chunk);
