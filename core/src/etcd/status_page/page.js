@@ -17,6 +17,12 @@ function element(tag, className, ...children) {
   return made;
 }
 
+function shape(tag, attributes) {
+  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
+  return made;
+}
+
 // Replaces the children of an element, and hides its section if there are none. Equal children
 // stay, so that a reader can select a command and copy it.
 function fill(id, children) {
@@ -72,14 +78,18 @@ function drawHeader({ node, status, kubernetes }) {
   say("verdict", sentence);
   byId("verdict").className = colour;
   document.title = `${sentence} · ${node.name}`;
-  if (!status.voters) return say("detail", `${status.reason}.`);
-  const { alive, total, needed } = status.voters;
-  let detail = `Voters: ${alive} of ${total} alive, ${needed} needed.`;
+  const { alive, total, needed } = status.voters ?? { total: 0 };
+  const dots = Array.from({ length: total }, (_, at) => element("i", at < alive ? "good" : "bad"));
+  byId("votes").replaceChildren(...dots);
+  if (!status.voters) return say("detail", `Reason: ${status.reason}.`);
+  let detail = `${alive} of ${count(total, "voter")} alive, ${needed} needed.`;
   if (Object.keys(status.failure_domains.copies).length > 1) {
-    const verb = status.failure_domains.survives_any ? "survives" : "does not survive";
-    detail += ` The cluster ${verb} the loss of any one failure domain.`;
+    detail += status.failure_domains.survives_any
+      ? " Any one failure domain may fail."
+      : " The loss of one failure domain can stop the cluster.";
   }
-  say("detail", `${detail} Planner: ${status.planner_says}.`);
+  if (status.planner.reason !== "settled") detail += ` Roles: ${status.planner_says}.`;
+  say("detail", detail);
 }
 
 const ALARM_ADVICE = {
@@ -117,7 +127,7 @@ function state(node, status) {
   }
   if (node.leaving) return ["leaving", "doubt"];
   if (node.id === status.leader && status.availability !== "unavailable") return ["leads", "good"];
-  return node.role !== "spare" && !node.caught_up ? ["behind", "doubt"] : ["responds"];
+  return node.role !== "spare" && !node.caught_up ? ["behind", "doubt"] : ["responds", "plain"];
 }
 
 function drawMembers(status) {
@@ -126,9 +136,10 @@ function drawMembers(status) {
   fill("members", nodes.map((node) => {
     // The last report of a silent member is out of date.
     const { lag, round_trip_ms: trip } = node.contact === "responding" ? node : {};
+    const [words, colour] = state(node, status);
     return row(columns, [
-      [node.name], [node.role ?? NONE], state(node, status), [node.failure_domain || NONE],
-      [lag ?? NONE, "number"], [trip == null ? NONE : millis(trip), "number"], [node.version ?? NONE],
+      [node.name], [node.role ?? NONE], [words, `state ${colour}`], [node.failure_domain || NONE],
+      [lag ?? NONE, "number"], [trip == null ? NONE : millis(trip), "number"], [node.version ?? NONE, "number"],
     ]);
   }));
 }
@@ -148,21 +159,18 @@ function drawKubernetes(kubernetes) {
 function plot(title, samples, field, format) {
   const values = samples.map((sample) => sample[field]).filter((value) => value !== null);
   const highest = Math.max(0, ...values);
-  let isDrawing = false;
-  let steps = "";
+  const runs = [[]];
   for (const { age_ms: age, [field]: value } of samples) {
-    if (value !== null && age <= WINDOW_MS) {
-      const point = `${(100 - (100 * age) / WINDOW_MS).toFixed(2)} ${(100 - (95 * value) / (highest || 1)).toFixed(1)}`;
-      steps += isDrawing ? `L${point}` : `M${point}h0`;
-    }
-    isDrawing = value !== null && steps !== "";
+    if (value === null || age > WINDOW_MS) runs.push([]);
+    else runs.at(-1).push([100 - (100 * age) / WINDOW_MS, 100 - (95 * value) / (highest || 1)]);
   }
-  const [svg, path] = ["svg", "path"].map((tag) => document.createElementNS("http://www.w3.org/2000/svg", tag));
-  svg.setAttribute("viewBox", "0 0 100 100");
-  svg.setAttribute("preserveAspectRatio", "none");
-  svg.setAttribute("aria-hidden", "true");
-  path.setAttribute("d", steps);
-  svg.append(path);
+  const drawn = runs.filter((points) => points.length);
+  const line = (points) => `M${points.join("L")}h0`;
+  const area = (points) => `${line(points)}V100H${points[0][0]}Z`;
+  const svg = shape("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": true });
+  svg.append(
+    shape("path", { class: "area", d: drawn.map(area).join("") }),
+    shape("path", { class: "line", d: drawn.map(line).join("") }));
   const [last, peak] = values.length ? [format(values.at(-1)), `highest ${format(highest)}`] : [NONE, "no data"];
   return element("figure", "",
     element("figcaption", "", element("span", "", title), element("strong", "", last)),
