@@ -17,6 +17,7 @@ mod measure;
 mod memory;
 mod move_leader;
 mod refusals;
+mod releases;
 mod service;
 mod settings;
 mod sql;
