@@ -116,7 +116,7 @@ impl Site {
             sleep(Duration::from_millis(200));
         };
         let mut printed = said.out.lines();
-        if let Some(join_line) = printed.find_map(|line| line.strip_prefix("quorate join ")) {
+        if let Some(join_line) = printed.find_map(|line| line.strip_prefix("quoratectl join ")) {
             join_line.clone_into(&mut self.join_line);
         }
         let calls = self.world.path("systemctl-calls");

@@ -265,11 +265,12 @@ where
         admin::serve(&data_dir, node.handle())?;
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");
-        if is_read_by_people {
+        let systemd = Systemd::ready();
+        // The next steps are for somebody who keeps the node running in a terminal.
+        if is_read_by_people && !stops_at_once && systemd.is_none() {
             print::text(&NextSteps::of(&node, &name, &data_dir).text());
         }
         let handle = node.handle();
-        let systemd = Systemd::ready();
         let (gone, failed) = tokio::select! {
             biased;
             () = std::future::ready(()), if stops_at_once => (false, None),

@@ -203,7 +203,9 @@ impl AdminService {
         let changes = &self.node.changes;
         changes.set_failure_domain(domain.clone()).await?;
         Ok(Done {
-            text: format!("this node's failure domain is {domain:?} from now on"),
+            text: format!(
+                "this node's failure domain is {domain:?} until its next start. To keep it, set failure-domain in the node's settings too"
+            ),
         })
     }
 
