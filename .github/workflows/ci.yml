@@ -25,8 +25,21 @@ jobs:
       # Installs the version of rust-toolchain.toml.
       - run: rustup toolchain install
       # The tests of real processes need nftables and user namespaces. Those of the operator's
-      # guide need etcdctl and promtool.
+      # guide need etcdctl, and promtool from the package prometheus.
       - run: |
-          sudo apt-get install --yes nftables etcd-client promtool
+          sudo apt-get update
+          sudo apt-get install --yes nftables etcd-client prometheus
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
+
+  # Licences, bans, sources and advisories, by deny.toml.
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo install --locked cargo-deny
+      - run: cargo deny --locked check
