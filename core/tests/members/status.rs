@@ -67,6 +67,27 @@ fn page(world: &World, name: &str, request: &str) -> (String, String) {
 }
 
 #[test]
+fn every_metric_of_the_alerts_is_served() {
+    let rules = include_str!("../../docs/alerts.yml").lines();
+    let words = rules
+        .filter(|line| line.contains("expr:"))
+        .flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    let mut missing: Vec<_> = words
+        .filter(|word| word.starts_with("etcd_") || word.starts_with("quorate_"))
+        .collect();
+    assert!(missing.len() > 10, "{missing:?}");
+    let world = World::cluster(&["a"]);
+    eventually("each metric has a sample", || {
+        let (_, metrics) = page(&world, "a", "GET /metrics HTTP/1.1\r\nHost: localhost");
+        let names = metrics
+            .lines()
+            .filter_map(|line| line.split([' ', '{']).next());
+        missing.retain(|name| !names.clone().any(|served| served == *name));
+        missing.is_empty()
+    });
+}
+
+#[test]
 fn every_role_has_a_status_page_with_the_rules_of_metrics_and_without_addresses() {
     let mut world = World::new();
     world.start("a", &["start", "--standbys", "0"]);
