@@ -34,20 +34,20 @@ static CASES: [Case; 12] = [
     case(
         "put 256 B, 1 client",
         "put --clients 1",
-        [NONE, NO_SLOWER, NONE, LESS_CPU],
+        [NONE, Bar::AtMostTimes(0.4), NONE, LESS_CPU],
     ),
-    case("put 256 B, 16 clients", "put --clients 16", faster(1.5)),
-    case("put 256 B, 64 clients", "put", faster(1.5)),
-    case("put 256 B, 256 clients", "put --clients 256", faster(1.5)),
+    case("put 256 B, 16 clients", "put --clients 16", faster(4.0)),
+    case("put 256 B, 64 clients", "put", faster(4.0)),
+    case("put 256 B, 256 clients", "put --clients 256", faster(4.0)),
     case(
         "txn create 1 KiB, 64 clients",
         "txn --kind create --value-size 1024 --prefix /txn/create/",
-        faster(2.0),
+        TRANSACTIONS,
     ),
     case(
         "txn update 1 KiB, 64 clients",
         "txn --kind update --value-size 1024 --prefix /txn/update/ --key-space 10000",
-        faster(2.0),
+        TRANSACTIONS,
     ),
     case(
         "get linearizable, 64 clients",
@@ -67,7 +67,7 @@ static CASES: [Case; 12] = [
     case(
         "mixed as from Kubernetes, 32 clients",
         "mixed --clients 32",
-        faster(1.5),
+        faster(2.5),
     ),
     case(
         "events to 1,000 watchers",
@@ -84,6 +84,12 @@ static CASES: [Case; 12] = [
 const NONE: Bar = Bar::None;
 const NO_SLOWER: Bar = Bar::AtMostTimes(1.0);
 const LESS_CPU: Bar = Bar::AtMostTimes(0.6);
+const TRANSACTIONS: [Bar; 4] = [
+    Bar::AtLeastTimes(3.5),
+    NONE,
+    Bar::AtMostTimes(0.5),
+    LESS_CPU,
+];
 
 /// The usual targets: `times` the throughput of etcd, with less CPU time.
 const fn faster(times: f64) -> [Bar; 4] {
@@ -125,7 +131,7 @@ const OTHERS: [(&str, Bar, usize); 13] = [
     (LOADED_MEMORY, Bar::AtMost(64.0), 1),
     (LIST_MEMORY, Bar::AtMost(300.0), 0),
     (WATCHER_MEMORY, Bar::AtMost(4.0), 2),
-    (IDLE_CPU, Bar::AtMost(0.5), 2),
+    (IDLE_CPU, Bar::AtMostTimes(0.3), 2),
     (IDLE_WRITTEN, Bar::AtMost(0.0), 0),
     (WRITTEN_SINGLE, Bar::AtMostTimes(1.0), 0),
     (WRITTEN_MANY, Bar::AtMostTimes(0.8), 0),

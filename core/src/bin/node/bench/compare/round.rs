@@ -89,10 +89,8 @@ impl Round<'_> {
             }
         }
         cluster.stop_all().await?;
-        for (name, warm_up) in [(plan::QUIET_NEW, None), (plan::QUIET_USED, Some(WARM_UP))] {
-            if compare.write_seconds > 0 && once(name) {
-                self.quiet(name, warm_up).await?;
-            }
+        if compare.write_seconds > 0 && (once(plan::QUIET_NEW) || once(plan::QUIET_USED)) {
+            self.quiet().await?;
         }
         if once(plan::LIST_MEMORY) {
             self.list().await?;
@@ -142,18 +140,28 @@ impl Round<'_> {
         cluster.stop_all().await
     }
 
-    /// The bytes that a fresh cluster writes under the quiet load, after the load `warm_up`.
-    async fn quiet(&mut self, name: &str, warm_up: Option<&str>) -> Result<(), Failure> {
+    /// The bytes that a cluster writes under the quiet load, when it is new and when it is used.
+    async fn quiet(&mut self) -> Result<(), Failure> {
         let directory = Scratch::new(self.directory, "quiet")?;
         let mut cluster = Cluster::start(self.program.clone(), &directory.0, NODES).await?;
-        if let Some(line) = warm_up {
-            self.load(&cluster, name, line).await?;
+        let quiet = format!("{QUIET} --seconds {}", self.compare.write_seconds);
+        for (name, warm_up) in [(plan::QUIET_NEW, None), (plan::QUIET_USED, Some(WARM_UP))] {
+            if !self.wanted.has(name) {
+                continue;
+            }
+            if let Some(line) = warm_up {
+                self.load(&cluster, name, line).await?;
+            }
+            tokio::time::sleep(SETTLING).await;
+            let before = Usage::read_all(&cluster.pids())?;
+            let puts = self.load(&cluster, name, &quiet).await?.latency.ops;
+            // The commit of the last puts counts too.
+            tokio::time::sleep(SETTLING).await;
+            let after = Usage::read_all(&cluster.pids())?;
+            let bytes = Cost::between(&before, &after, puts, 1.0).written_bytes;
+            let each = bytes as f64 / puts.max(1) as f64;
+            self.figures.add(name, each * PUTS_A_QUIET_DAY / 1e9);
         }
-        tokio::time::sleep(SETTLING).await;
-        let line = format!("{QUIET} --seconds {}", self.compare.write_seconds);
-        let report = self.load(&cluster, name, &line).await?;
-        let gigabytes = bytes_per_operation(&report) * PUTS_A_QUIET_DAY / 1e9;
-        self.figures.add(name, gigabytes);
         cluster.stop_all().await
     }
 
