@@ -21,6 +21,8 @@ pub struct Pace {
     links: Mutex<Links>,
     /// The term in which this node, as a leader, sends no heartbeats at the moment; 0 for none.
     paused_term: AtomicU64,
+    /// When a leader last gave this node its interval.
+    followed: Mutex<Option<Instant>>,
 }
 
 /// A clock that runs at the rate of its timing, and never jumps.
@@ -56,6 +58,7 @@ impl Pace {
             }),
             links: Mutex::default(),
             paused_term: AtomicU64::new(0),
+            followed: Mutex::default(),
         }
     }
 
@@ -65,6 +68,16 @@ impl Pace {
 
     pub(super) fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn followed(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a leader has given this node its interval within the last `period`.
+    pub(super) fn has_followed(&self, period: Duration) -> bool {
+        let followed = *self.followed();
+        followed.is_some_and(|at| runtime::now() - at < period)
     }
 
     /// The timing of this node.
@@ -127,6 +140,7 @@ impl Pace {
 
     /// Takes the interval that a leader has given, within this node's own bounds.
     pub(super) fn follow(&self, heartbeat_micros: u64) {
+        *self.followed() = Some(runtime::now());
         let mut clock = self.clock();
         clock.set(Duration::from_micros(heartbeat_micros), runtime::now());
     }

@@ -39,6 +39,9 @@ tokio::task_local! {
 /// Between ticks openraft sleeps *until* the next multiple of the period. A sleep that is longer by
 /// eleven tenths of a heartbeat leaves every sixth tick, 1.22 heartbeats apart, and at each of them
 /// a heartbeat is sent.
+///
+/// No election is due within nine heartbeats of a leader's last message. So a follower that hears
+/// its leader ticks with the node's periodic tasks, and has no wake-up of its own.
 pub async fn with_pace<T>(pace: Arc<Pace>, start: impl Future<Output = T>) -> T {
     PACE.scope(pace, start).await
 }
@@ -169,7 +172,11 @@ impl openraft_rt::AsyncRuntime for RaftRuntime {
         if left <= BATCHING {
             return runtime::sleep(left);
         }
-        wake_at(deadline + pace.timing().floor() * 11 / 10)
+        let floor = pace.timing().floor();
+        if pace.has_followed(floor * 2) {
+            return runtime::next_round(floor * 2);
+        }
+        wake_at(deadline + floor * 11 / 10)
     }
 
     fn timeout<T, F: Future<Output = T> + OptionalSend>(

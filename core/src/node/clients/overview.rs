@@ -90,7 +90,7 @@ impl Overview {
         loop {
             let roles = self.roles();
             self.recent().note_roles(runtime::now(), roles);
-            runtime::sleep(ROLE_INTERVAL).await;
+            runtime::next_round(ROLE_INTERVAL).await;
         }
     }
 
