@@ -148,10 +148,13 @@ impl LeaseKeeper {
     pub(crate) async fn renew(&self, ids: &[LeaseId]) -> Result<Renewed, EtcdError> {
         let as_usual = async {
             if self.replica.leads() {
-                self.renew_here(ids).await
-            } else {
-                self.relay.renew(self.leader().await?, ids).await
+                let renewed = self.renew_here(ids).await;
+                // A node whose stall has just ended learns only now that another one leads.
+                if renewed.is_ok() || self.replica.leads() {
+                    return renewed;
+                }
             }
+            self.relay.renew(self.leader().await?, ids).await
         };
         let renewing = async {
             let leader = tokio::select! {
