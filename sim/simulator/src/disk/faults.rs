@@ -327,6 +327,8 @@ pub enum DiskFault {
     IgnoredSync,
     /// A write found no space.
     OutOfSpace,
+    /// A program asked for the free space of a full disk. It may then avoid the writes that fail.
+    ShortOfSpace,
     /// A read returned a flipped bit.
     ReadFlip,
     /// A stored bit flipped.
@@ -360,6 +362,7 @@ impl DiskFault {
             Self::SyncError => "disk-sync-error",
             Self::IgnoredSync => "disk-ignored-sync",
             Self::OutOfSpace => "disk-out-of-space",
+            Self::ShortOfSpace => "disk-short-of-space",
             Self::ReadFlip => "disk-read-flip",
             Self::BitRot => "disk-bit-rot",
             Self::LostWrite => "disk-lost-write",

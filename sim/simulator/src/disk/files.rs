@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use quorate_runtime::{Access, Disk, File, Found, Lock, Open};
 
-use super::Inner;
 use super::image::directory_of;
 use super::open_file::OpenFile;
 use super::state::{Failure, Generation, Operation, State};
+use super::{DiskFault, Inner};
 use crate::sync::guard;
 
 /// The disk as one process uses it. After that process has ended, every call fails, and the next
@@ -210,12 +210,13 @@ impl Disk for Mount {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         /// The free space of a disk without a capacity.
         const PLENTY: u64 = 1 << 40;
-        let free = |state: &State| {
-            state.capacity.map_or(PLENTY, |capacity| {
-                capacity.saturating_sub(state.image.used())
-            })
-        };
-        self.with(text(directory)?, |state, _| Ok(free(state)))
+        self.with(text(directory)?, |state, _| {
+            let Some(capacity) = state.capacity else {
+                return Ok(PLENTY);
+            };
+            state.count(DiskFault::ShortOfSpace);
+            Ok(capacity.saturating_sub(state.image.used()))
+        })
     }
 
     fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {

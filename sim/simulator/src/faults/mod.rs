@@ -282,7 +282,7 @@ impl Kind {
             Self::Refuse => &["link-refused"],
             Self::SlowDisk => &["disk-slowed"],
             Self::StalledDisk => &["disk-stall"],
-            Self::FullDisk => &["disk-out-of-space"],
+            Self::FullDisk => &["disk-out-of-space", "disk-short-of-space"],
             Self::DiskErrors => &["disk-read-error", "disk-write-error", "disk-sync-error"],
             Self::Drift => &["clock-drift"],
             Self::Jump => &["clock-jump"],
