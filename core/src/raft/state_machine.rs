@@ -520,7 +520,11 @@ mod tests {
         // The durable point is made, and the builder's task does not run again before the install.
         let mut builder = machine.get_snapshot_builder().await;
         let mut building = Box::pin(builder.build_snapshot());
-        assert!((&mut building).now_or_never().is_none());
+        {
+            // Without the lock the worker could finish before the first poll looks at it.
+            let _state = lock(&machine.state);
+            assert!((&mut building).now_or_never().is_none());
+        }
         machine
             .install_snapshot(&newer.meta, newer.snapshot)
             .await

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
+use quorate::proto::etcdserverpb::lease_client::LeaseClient;
 use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, DeleteRangeRequest,
-    RangeRequest,
+    LeaseLeasesRequest, RangeRequest,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -431,6 +432,9 @@ pub(crate) async fn damage_met_while_running_is_said_and_nothing_is_made_anew() 
     settle(&state);
     let mut node = place.start();
     place.serves().await;
+    // This call commits the state. Damage inside the open transaction would end Raft too.
+    let mut leases = LeaseClient::new(channel(place.client));
+    leases.lease_leases(LeaseLeasesRequest {}).await.unwrap();
     let damaged = spoil(&state, 16 << 10);
     // Pages in the cache are still good, so this reads another one.
     let refused = get(&place.kv(), "key 25").await.unwrap_err();
