@@ -319,12 +319,15 @@ impl Segments {
 
     /// The error that names the file with `damage`, and the way out.
     pub(super) fn refusal(&self, damage: Damage) -> DatabaseError {
-        let missing = |file| DatabaseError::Missing {
-            file: self.shown(file),
-        };
         match damage {
-            Damage::HeadMissing => missing(LogFile::Head),
-            Damage::Missing(segment) => missing(LogFile::Segment(segment)),
+            Damage::HeadMissing => DatabaseError::Missing {
+                file: self.shown(LogFile::Head),
+            },
+            // The advice for damage fits: a recovery can use the state and the other segments.
+            Damage::Missing(segment) => {
+                let detail = "it is missing; put it back if it still exists";
+                self.corrupt(segment, detail.to_owned())
+            }
             Damage::Segment(segment, detail) => self.corrupt(segment, detail),
             Damage::Head => DatabaseError::Corrupt {
                 file: self.shown(LogFile::Head),
