@@ -121,7 +121,7 @@ pub(super) const IDLE_WRITTEN: &str = "idle, bytes written, all nodes";
 pub(super) const WRITTEN_SINGLE: &str = "bytes written per put, 1 client, all nodes";
 pub(super) const WRITTEN_MANY: &str = "bytes written per put, 64 clients, all nodes";
 pub(super) const QUIET_NEW: &str = "quiet cluster, new, GB written a day, all nodes";
-pub(super) const QUIET_USED: &str = "quiet cluster, after 100 MB, GB written a day, all nodes";
+pub(super) const QUIET_USED: &str = "quiet cluster, log recycled, GB written a day, all nodes";
 pub(super) const KILLED: &str = "leader killed to next write, ms";
 pub(super) const STOPPED: &str = "leader stopped to next write, ms";
 

@@ -149,7 +149,9 @@ impl Round<'_> {
             if !self.wanted.has(name) {
                 continue;
             }
-            if let Some(line) = warm_up {
+            // etcd reuses no file of its log. A warm-up would only make it write more afterwards.
+            let reuses_files = matches!(self.program, Program::Quorate(_));
+            if let Some(line) = warm_up.filter(|_| reuses_files) {
                 self.load(&cluster, name, line).await?;
             }
             tokio::time::sleep(SETTLING).await;
