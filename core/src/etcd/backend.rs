@@ -14,8 +14,7 @@ use crate::metrics::Exposition;
 use crate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeResponse};
 use crate::proto::store::{Caller, Command};
 use crate::state::{
-    Auth, Changes, Feed, Interest, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft,
-    Total,
+    Auth, Changes, Feed, Interest, KeyspaceHash, ReadError, Response, Rights, TimeLeft, Total,
 };
 use crate::transport::Shortages;
 
@@ -147,8 +146,9 @@ pub trait Backend: Send + Sync + 'static {
     fn lease_keys(&self, id: LeaseId)
     -> impl Future<Output = Result<Vec<Bytes>, ReadError>> + Send;
 
-    /// All leases, in the order in which they expire.
-    fn leases(&self) -> impl Future<Output = Result<Vec<Lease>, ReadError>> + Send;
+    /// The leases of one moment, in the order in which they expire. The caller has passed the read
+    /// barrier.
+    fn leases(&self) -> impl Future<Output = Result<Vec<LeaseId>, ReadError>> + Send;
 
     /// The cluster and the member that respond.
     fn identity(&self) -> Identity;

@@ -27,7 +27,7 @@ use crate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeRespons
 use crate::proto::store::{Caller, Command};
 use crate::runtime::planted;
 use crate::state::{
-    Auth, Feed, Interest, KeyspaceHash, Lease, ReadError, Response, Rights, TimeLeft, Total,
+    Auth, Feed, Interest, KeyspaceHash, ReadError, Response, Rights, TimeLeft, Total,
 };
 use crate::transport::deadline::within;
 use crate::transport::{Connection, Shortages, forwarded_index};
@@ -318,13 +318,13 @@ impl<B: Backend> Backend for Guarded<B> {
     }
 
     /// As in etcd, a user sees the leases only if it may read the keys of all of them.
-    async fn leases(&self) -> Result<Vec<Lease>, ReadError> {
+    async fn leases(&self) -> Result<Vec<LeaseId>, ReadError> {
         let turn = self.share.scan().await;
         let leases = self.backend.leases().await?;
         drop(turn);
         if !self.is_free() {
-            for lease in &leases {
-                self.lease_keys(lease.id).await?;
+            for id in &leases {
+                self.lease_keys(*id).await?;
             }
         }
         Ok(leases)

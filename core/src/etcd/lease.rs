@@ -187,20 +187,20 @@ pub(super) async fn time_to_live<B: Backend>(
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let id = LeaseId(request.id);
-    let left = backend.lease_time_left(id).await?;
-    let keys = match left {
-        Some(_) if request.keys => {
-            backend.read_barrier().await.map_err(EtcdError::from)?;
-            backend.lease_keys(id).await.map_err(read_failed)?
-        }
-        _ => Vec::new(),
+    // The keys are read first. Otherwise a lease that ends meanwhile would have time and no keys.
+    let keys = if request.keys {
+        backend.read_barrier().await.map_err(EtcdError::from)?;
+        backend.lease_keys(id).await.map_err(read_failed)?
+    } else {
+        Vec::new()
     };
+    let left = backend.lease_time_left(id).await?;
     Ok(LeaseTimeToLiveResponse {
         header: header(backend, backend.revision()),
         id: request.id,
         ttl: left.map_or(-1, |left| left.seconds),
         granted_ttl: left.map_or(0, |left| left.granted_seconds),
-        keys,
+        keys: left.map(|_| keys).unwrap_or_default(),
     })
 }
 
@@ -210,7 +210,7 @@ pub(super) async fn leases<B: Backend>(
 ) -> Result<LeaseLeasesResponse, Status> {
     backend.read_barrier().await.map_err(EtcdError::from)?;
     let leases = backend.leases().await.map_err(read_failed)?;
-    let status = |lease: crate::state::Lease| LeaseStatus { id: lease.id.0 };
+    let status = |id: LeaseId| LeaseStatus { id: id.0 };
     Ok(LeaseLeasesResponse {
         header: header(backend, backend.revision()),
         leases: leases.into_iter().map(status).collect(),

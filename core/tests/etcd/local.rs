@@ -19,8 +19,8 @@ use quorate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeRespo
 use quorate::proto::store::{Caller, Command, LogId};
 use quorate::runtime::{self, Instant, Task};
 use quorate::state::{
-    self, Auth, Durability, Feed, KeyspaceHash, Lease, LeaseClock, ReadError, Reader, Rejection,
-    Renewal, Response, SharedAuth, State, Sweep, TimeLeft, Total,
+    self, Auth, Durability, Feed, KeyspaceHash, LeaseClock, ReadError, Reader, Rejection, Renewal,
+    Response, SharedAuth, State, Sweep, TimeLeft, Total,
 };
 use quorate::storage::free_pages::Shrink;
 use quorate::storage::sqlite::{Databases, OpenMode};
@@ -217,8 +217,8 @@ impl Backend for Local {
         Ok(self.reader.lock().unwrap().lease_keys(id)?)
     }
 
-    async fn leases(&self) -> Result<Vec<Lease>, ReadError> {
-        Ok(self.reader.lock().unwrap().leases()?)
+    async fn leases(&self) -> Result<Vec<LeaseId>, ReadError> {
+        Ok(self.clock().by_expiry())
     }
 
     fn identity(&self) -> Identity {

@@ -1,14 +1,17 @@
 //! Leases under changes of leaders and under leaders that stall.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::try_join3;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use quorate::proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::lease_client::LeaseClient;
 use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate::proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseTimeToLiveRequest, StatusRequest,
+    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, StatusRequest,
 };
 use quorate::runtime;
 use quorate::transport::Channel;
@@ -31,6 +34,7 @@ over_both_engines![
     lease_is_renewed_through_a_node_whose_disk_stalls,
     renewal_after_a_checkpoint_counts_for_the_next_leader,
     lease_outlives_a_suspended_machine,
+    lease_that_is_being_revoked_is_shown_as_it_was_or_not_at_all,
     lease_is_renewed_though_the_disk_stalls,
     lease_is_renewed_over_slow_disks,
     revocation_that_is_refused_is_repeated_seldom,
@@ -125,6 +129,72 @@ fn lease_ends_though_leaders_change<E: Engine>() {
         assert!(!is_alive(cluster), "its time is over");
         cluster.assert_sound();
     });
+}
+
+/// A follower has the keys of a lease, and only the leader knows its time. A response that took
+/// both at the wrong moments listed the lease first, or showed it without its keys.
+fn lease_that_is_being_revoked_is_shown_as_it_was_or_not_at_all<E: Engine>() {
+    const EARLIER: i64 = ID + 1;
+    in_cluster::<E, _>(Seed::new(4), Options::none(3), Keep::Last(60), |cluster| {
+        let follower = 1 + cluster.leader().expect("there is one") % 3;
+        let granted = ask(cluster, follower, |mut leases: Leases| async move {
+            let (id, ttl) = (EARLIER, 300);
+            leases.lease_grant(LeaseGrantRequest { id, ttl }).await
+        });
+        assert!(granted.is_some(), "it is granted");
+        let (mut all_lists, mut all_key_counts) = (BTreeSet::new(), BTreeSet::new());
+        for millis in 20..50 {
+            grant(cluster, 600);
+            let mut kv = KvClient::new(client_channel(HostId::new(follower), secs(10)));
+            let seen = ask(cluster, follower, |mut leases: Leases| async move {
+                let put = PutRequest {
+                    key: "key".into(),
+                    lease: ID,
+                    ..PutRequest::default()
+                };
+                kv.put(put).await?;
+                let (lists, key_counts) = (lists(leases.clone()), key_counts(leases.clone()));
+                let revoke = async {
+                    runtime::sleep(Duration::from_millis(millis)).await;
+                    leases.lease_revoke(LeaseRevokeRequest { id: ID }).await
+                };
+                try_join3(lists, key_counts, revoke).await
+            });
+            let (lists, key_counts, _) = seen.expect("every call succeeds");
+            all_lists.extend(lists);
+            all_key_counts.extend(key_counts);
+        }
+        assert_eq!(
+            (all_lists, all_key_counts),
+            ([vec![EARLIER, ID]].into(), [1].into())
+        );
+    });
+}
+
+/// Lists the leases again and again, and returns the lists that have the lease.
+async fn lists(mut leases: Leases) -> Result<Vec<Vec<i64>>, tonic::Status> {
+    let mut lists = Vec::new();
+    loop {
+        let listed = leases.lease_leases(LeaseLeasesRequest {}).await?;
+        let ids = Vec::from_iter(listed.get_ref().leases.iter().map(|lease| lease.id));
+        if !ids.contains(&ID) {
+            return Ok(lists);
+        }
+        lists.push(ids);
+    }
+}
+
+/// Asks for the keys of the lease until it is gone, and returns their numbers.
+async fn key_counts(mut leases: Leases) -> Result<Vec<usize>, tonic::Status> {
+    let mut counts = Vec::new();
+    loop {
+        let request = LeaseTimeToLiveRequest { id: ID, keys: true };
+        let left = leases.lease_time_to_live(request).await?.into_inner();
+        if left.ttl < 0 {
+            return Ok(counts);
+        }
+        counts.push(left.keys.len());
+    }
 }
 
 fn short_lease_ends_though_no_leader_lasts_as_long<E: Engine>() {

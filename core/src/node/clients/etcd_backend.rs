@@ -1,6 +1,5 @@
 //! The node behind the etcd services.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -31,8 +30,8 @@ use crate::raft::read_index::ReadError as BarrierFailure;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, planted, watch};
 use crate::state::{
-    Auth, Feed, Interest, KeyspaceHash, Lease, ReadError, Reader, Rejection, Response, State,
-    StateError, TimeLeft, Total, alarms,
+    Auth, Feed, Interest, KeyspaceHash, ReadError, Reader, Rejection, Response, State, StateError,
+    TimeLeft, Total, alarms,
 };
 use crate::transport::Shortages;
 
@@ -372,18 +371,9 @@ impl Backend for EtcdBackend {
         self.noted(keys)
     }
 
-    async fn leases(&self) -> Result<Vec<Lease>, ReadError> {
-        let readers = self.noted(self.replica.serving_readers().await)?;
-        let readers = readers.ok_or_else(closed)?;
-        let leases = self.scan(move || readers.with(Reader::leases)).await;
-        let mut leases = self.noted(leases)?;
-        if leases.len() > 1 {
-            let order = self.leases.by_expiry().await.map_err(|_| closed())?;
-            let places: BTreeMap<_, _> = order.into_iter().zip(0_usize..).collect();
-            // A lease that the leader does not know any more has ended, so it comes first.
-            leases.sort_by_key(|lease| places.get(&lease.id).copied());
-        }
-        Ok(leases)
+    async fn leases(&self) -> Result<Vec<LeaseId>, ReadError> {
+        // The leader's clock has every lease. This node's state is of another moment.
+        self.leases.by_expiry().await.map_err(|_| closed())
     }
 
     fn identity(&self) -> Identity {
