@@ -38,6 +38,11 @@ pub fn breaches<E: Engine>(cluster: &mut Cluster<'_, E>) -> Vec<Report> {
                 .on(host),
         );
     }
+    if let Some((host, since, at)) = cluster.named_lost_leader() {
+        let since = since.as_secs_f64();
+        let reason = format!("{host} names a leader, although it is cut off since {since:.3} s");
+        found.push(Report::fail(reason).at(at).on(host));
+    }
     let crowded = cluster.crowded().into_iter();
     found.extend(crowded.map(|text| naming_a_node(text).at(now)));
     found.sort_by_key(|report| report.origin.at);

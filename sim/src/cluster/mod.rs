@@ -5,6 +5,7 @@
 //!
 //! `service` runs a node on a machine. `members` does what an operator does to members. `intruding`
 //! lets liars and strangers in. `requests` asks one node, and `view` looks at all of them.
+//! `isolation` demands that a node which is cut off names no leader.
 //! `handles` has what a test does to a node or a link. `outage` says what a fault takes away, and
 //! `probing` holds the cluster to the rule of progress. `memory` compares what a node holds in
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
@@ -17,6 +18,7 @@ mod difference;
 mod disaster;
 mod handles;
 mod intruding;
+mod isolation;
 mod kubernetes;
 mod members;
 mod memory;
@@ -42,6 +44,7 @@ pub(crate) use self::requests::channel_to;
 pub use self::requests::{Failure, client_address, client_channel};
 
 use self::intruding::Intruders;
+use self::isolation::Isolation;
 use self::members::{Goal, MemberRequest};
 use self::outage::Outage;
 use self::probing::Probing;
@@ -89,6 +92,7 @@ pub struct Cluster<'world, E: Engine> {
     /// What the injected faults take away, each until its end.
     outages: Vec<(Duration, Outage)>,
     probing: Option<Probing>,
+    isolation: Isolation,
 }
 
 /// Makes a world with a cluster, waits until the cluster has formed, and gives it to `body`.
@@ -183,6 +187,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             timing,
             outages: Vec::new(),
             probing: None,
+            isolation: Isolation::default(),
         }
     }
 

@@ -133,6 +133,7 @@ impl<E: Engine> Cluster<'_, E> {
         };
         self.outages.retain(|(until, _)| now <= *until);
         self.outages.push((until, outage));
+        self.isolation.note(fault, now + lasts);
         // The fault may be over before the next regular look.
         self.probe();
     }
@@ -156,6 +157,7 @@ impl<E: Engine> Cluster<'_, E> {
         let stayed_up = |host: &HostId| starts.get(host) == probing.starts.get(host);
         conditions.able.retain(stayed_up);
         probing.starts = starts;
+        self.check_isolation(&conditions);
         match probing.progress.step(now, &conditions) {
             Ok(due) => {
                 let bound = probing.progress.bound();
