@@ -26,7 +26,7 @@ pub const API: Usage = Usage {
 };
 
 /// How long the clients may take to prepare the cluster.
-const PREPARED_WITHIN: Duration = Duration::from_secs(60);
+const PREPARED_WITHIN: Duration = Duration::from_secs(90);
 
 /// The limits that the nodes of this seed's run have.
 #[must_use]

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = files![
     "leases",
     "locks",
     "users",
+    "spares",
     "crash",
     "every-write",
     "torn-writes",

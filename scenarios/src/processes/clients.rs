@@ -19,7 +19,7 @@ use crate::scenario::Scenario;
 use crate::traffic::{Endpoint, Limits, Target, Traffic};
 
 /// How long the clients may take to prepare the cluster.
-const PREPARED_WITHIN: Duration = Duration::from_secs(60);
+const PREPARED_WITHIN: Duration = Duration::from_secs(90);
 /// The default of etcd's `--election-timeout`.
 const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 

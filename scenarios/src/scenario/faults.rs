@@ -36,6 +36,8 @@ pub struct Faults {
     /// Whether the node's fault points strike. By default they do in three of four runs that draw
     /// faults.
     pub points: Option<bool>,
+    /// One run in so many draws no faults. The judge then excuses no timeout and no refused token.
+    pub faultless: Option<u64>,
     /// The listed faults are repeated while a count of `needs` is too low, in so many rounds at
     /// most. Each round is as long as the first.
     #[serde(skip_serializing_if = "is_one")]
@@ -52,6 +54,7 @@ impl Default for Faults {
             lasts: USUAL,
             drift: None,
             points: None,
+            faultless: None,
             rounds: 1,
         }
     }

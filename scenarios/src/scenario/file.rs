@@ -125,6 +125,8 @@ impl Scenario {
         let snapshot_every = cluster.snapshot_every.unwrap_or(1);
         within("cluster.snapshot-every", snapshot_every, 1..=1_000_000)?;
         within("cluster.keep", cluster.keep.unwrap_or(0), 0..=1_000_000)?;
+        let standbys = cluster.standbys.unwrap_or(0);
+        within("cluster.standbys", standbys, 0..=MOST_MACHINES)?;
         let up_to_a_second = || Duration::ZERO..=Duration::from_secs(1);
         within("cluster.round-trip", cluster.round_trip, up_to_a_second())?;
         within("cluster.sync", cluster.sync, up_to_a_second())?;
@@ -136,6 +138,7 @@ impl Scenario {
         within("workload.registers", self.workload.registers, 1..=100_000)?;
         within("workload.pause", self.workload.pause, MILLISECOND..=DAY)?;
         within("faults.rounds", faults.rounds, 1..=100)?;
+        within("faults.faultless", faults.faultless.unwrap_or(1), 1..=100)?;
         within("faults.every", faults.every, MILLISECOND..=DAY)?;
         within("faults.lasts", faults.lasts, MILLISECOND..=DAY)?;
         within("faults.drift", faults.drift.unwrap_or(0), 0..=500_000)?;

@@ -103,6 +103,9 @@ pub struct Machines {
     pub reserve: Option<u16>,
     /// Over how many failure domains the machines are spread. The default is 0; a swarm draws it.
     pub domains: Option<u16>,
+    /// How many standbys the cluster wants. Further members are spares. By default the seed draws
+    /// it.
+    pub standbys: Option<u16>,
     /// The number of log entries between two snapshots. By default the seed draws it.
     pub snapshot_every: Option<u64>,
     /// The number of entries that stay in the log behind a snapshot. By default the seed draws it.
@@ -242,6 +245,14 @@ impl Scenario {
         options
             .faults
             .retain(|(kind, _)| !faults.except.contains(kind));
+        let draw = seed.labelled("faultless").number();
+        if faults
+            .faultless
+            .is_some_and(|runs| draw.is_multiple_of(runs))
+        {
+            (options.faults, options.buggify) = (Vec::new(), false);
+        }
+        options.standbys = cluster.standbys.map_or(options.standbys, usize::from);
         options.draw_distance(cluster.round_trip, cluster.sync, seed);
         options.kubernetes = cluster.kubernetes;
         options.domains = cluster.domains.unwrap_or(options.domains);

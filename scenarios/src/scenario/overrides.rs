@@ -113,6 +113,7 @@ fn faults(typed: &str, before: &Faults) -> Result<Faults, String> {
     Ok(Faults {
         swarm: typed == "swarm",
         draw: draw.map_err(|error: toml::de::Error| error.message().to_owned())?,
+        faultless: None,
         ..before.clone()
     })
 }

@@ -49,6 +49,7 @@ impl Scenario {
             ("cluster.reserve", cluster.reserve != Some(0)),
             ("cluster.domains", cluster.domains != Some(0)),
             ("cluster.snapshot-every", cluster.snapshot_every.is_some()),
+            ("cluster.standbys", cluster.standbys.is_some()),
             ("cluster.keep", cluster.keep.is_some()),
             ("cluster.kubernetes", cluster.kubernetes),
             ("faults.points", self.faults.points != Some(false)),

@@ -12,7 +12,7 @@ use quorate_jepsen_style::check::replay::{
 use super::client::Client;
 use super::plan::Kind;
 use super::shared::Phase;
-use super::{sessions, space, transfers, users, watching};
+use super::{racing, sessions, space, transfers, users, watching};
 
 /// The most watch streams, renewers, locks and elections that run at a time, of each kind.
 pub(super) const SESSIONS: u32 = 4;
@@ -55,6 +55,7 @@ async fn act(client: &mut Client, kind: Kind) -> Option<()> {
         Kind::Pages if client.one_in(2) => Request::Stream(client.stream()),
         Kind::Pages => return pages(client).await,
         Kind::OwnWrite => return own_write(client, key).await,
+        Kind::Race => return start(client, kind, 1, |client| Box::pin(racing::race(client))),
         Kind::Delete => Request::Kv(Op::Delete(client.delete())),
         Kind::Txn => Request::Kv(Op::Txn(client.txn())),
         Kind::Kubernetes => Request::Kv(kubernetes(client, &key)),

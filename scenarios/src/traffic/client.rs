@@ -178,6 +178,18 @@ impl Client {
         Box::pin(async move { self.try_call(request).await?.ok() })
     }
 
+    /// Like [`call`](Self::call), but logs in and repeats the call once if the token is refused. On
+    /// a long link a short token expires between any two calls.
+    pub(super) async fn call_with_valid_token(
+        &mut self,
+        request: Request,
+    ) -> Option<(Header, Response)> {
+        match Box::pin(self.try_call(request.clone())).await? {
+            Err(error) if error.is_of_token() => self.call(request).await,
+            reply => reply.ok(),
+        }
+    }
+
     pub(super) fn kv(&mut self, op: Op) -> BoxFuture<'_, Option<(Header, Response)>> {
         self.call(Request::Kv(op))
     }

@@ -82,6 +82,19 @@ impl Client {
             .unwrap_or_default()
     }
 
+    /// The first or the last key of a range, as the witnesses last saw it.
+    fn seen_in(&mut self, keys: &Keys) -> KeyValue {
+        let is_last = self.one_in(3);
+        let state = self.shared.state();
+        let mut found = state.keys.values().filter(|kv| keys.contains(&kv.key));
+        let one = if is_last {
+            found.next_back()
+        } else {
+            found.next()
+        };
+        one.cloned().unwrap_or_default()
+    }
+
     pub(super) fn plain_put(&mut self, key: String) -> Put {
         let is_large = self.one_in(self.shared.plan.large_values);
         let value = self.value(is_large);
@@ -173,12 +186,13 @@ impl Client {
     }
 
     fn compare(&mut self) -> Compare {
-        let keys = if self.one_in(4) {
-            self.keys()
-        } else {
-            Keys::one(self.key())
+        let keys = match self.below(6) {
+            0 => self.keys(),
+            1 => Keys::between("a/", "d"),
+            _ => Keys::one(self.key()),
         };
-        let seen = self.seen(&keys.key);
+        // The compare of a range often holds for one of its keys, and not for the others.
+        let seen = self.seen_in(&keys);
         let off = self.pick(&[0, 0, 0, 0, -1, 1]);
         let target = match self.below(5) {
             0 => Target::Version(seen.version + off),

@@ -9,6 +9,7 @@
 //! | `plan` | what the seed draws: [`Kind`]s of requests, sizes, and the node's [`Limits`] |
 //! | `actions` | the calls of each kind |
 //! | `draws` | random operations on keys |
+//! | `racing` | reads that overlap writes of their key |
 //! | `sessions` | renewers, locks and elections |
 //! | `users` | changes of rights, and the calls of clients with few rights |
 //! | `transfers` | transfers of leadership |
@@ -30,6 +31,7 @@ mod link;
 mod messages;
 mod plan;
 mod probing;
+mod racing;
 mod sessions;
 mod shared;
 mod space;
@@ -59,8 +61,8 @@ use self::plan::Plan;
 use self::shared::{Phase, Shared, State, nanoseconds};
 use crate::workload::Span;
 
-/// How long a cluster without faults may take to be prepared.
-const PREPARED_WITHIN: Duration = Duration::from_secs(30);
+/// How long a cluster without faults may take to be prepared. Links of 600 ms need half of it.
+const PREPARED_WITHIN: Duration = Duration::from_secs(60);
 /// A node saves its committed index no more often than this, with a margin.
 const COMMIT_SAVED_EVERY: Duration = Duration::from_millis(1_100);
 /// How long the clients may take for what they have begun.
@@ -195,7 +197,8 @@ impl Traffic {
             space::clean_up(root, deadline).await;
         }
         if shared.plan.authentication {
-            turn_authentication_off(root, deadline).await;
+            // The checks after the run have no user, so this gets its own time.
+            turn_authentication_off(root, deadline.max(runtime::now() + ENDS_WITHIN)).await;
         }
         if write_and_read_everywhere(root, deadline).await.is_ok() {
             await_expiries(root).await;
@@ -311,7 +314,8 @@ async fn turn_authentication_off(root: &mut Client, deadline: Instant) {
     let mut stranger = root.fork(Identity::Nobody);
     // A call without a response may have succeeded, and then root cannot log in any more.
     loop {
-        root.call(Request::Admin(Admin::Disable)).await;
+        root.call_with_valid_token(Request::Admin(Admin::Disable))
+            .await;
         let asked = insist(&mut stranger, Request::Admin(Admin::IsEnabled), deadline).await;
         if !matches!(asked, Ok(Some((_, Response::Flag(true))))) {
             break;

@@ -20,6 +20,8 @@ pub enum Kind {
     Pages,
     /// A write, and then a serializable read or a watch at the same node.
     OwnWrite,
+    /// Writes of one key without a pause, while another node reads it without a pause.
+    Race,
     /// Deletions of keys and ranges.
     Delete,
     /// Transactions that compare ranges, nest, or only read.
@@ -57,12 +59,13 @@ pub enum Kind {
 }
 
 /// Every kind with its highest weight. Kinds that make many calls have a low one.
-const KINDS: [(Kind, u64); 22] = [
+const KINDS: [(Kind, u64); 23] = [
     (Kind::Put, 16),
     (Kind::Get, 8),
     (Kind::List, 12),
     (Kind::Pages, 3),
     (Kind::OwnWrite, 6),
+    (Kind::Race, 4),
     (Kind::Delete, 6),
     (Kind::Txn, 16),
     (Kind::Kubernetes, 10),

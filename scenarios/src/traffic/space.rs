@@ -73,14 +73,23 @@ async fn free(client: &mut Client) -> Option<()> {
     };
     if let Some(revision) = revision {
         // The revision may be compacted already.
-        client.call(Request::Compact(revision, false)).await;
-        client.call(Request::Plain(Plain::Defragment)).await?;
+        client
+            .call_with_valid_token(Request::Compact(revision, false))
+            .await;
+        client
+            .call_with_valid_token(Request::Plain(Plain::Defragment))
+            .await?;
     }
-    let (_, Response::Ids(members)) = client.call(Request::Plain(Plain::Alarms)).await? else {
+    let (_, Response::Ids(members)) = client
+        .call_with_valid_token(Request::Plain(Plain::Alarms))
+        .await?
+    else {
         return None;
     };
     for member in members {
-        client.call(Request::Disarm(member)).await?;
+        client
+            .call_with_valid_token(Request::Disarm(member))
+            .await?;
     }
     Some(())
 }

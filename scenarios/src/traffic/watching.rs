@@ -246,7 +246,7 @@ pub(super) async fn watch(mut client: Client) -> Option<()> {
     let (first, requires_leader) = (watcher(&mut client, 1), client.one_in(2));
     let mut stream = Stream::open(&mut client, first, requires_leader).await?;
     let mut last_id = 1;
-    if client.one_in(5) {
+    if client.one_in(3) {
         last_id = catch_up_under_load(&mut client, &mut stream).await;
     }
     for _ in 0..client.below(12) {
@@ -276,8 +276,8 @@ pub(super) async fn watch(mut client: Client) -> Option<()> {
     Some(())
 }
 
-/// Adds watchers from the past and asks for progress, while other clients write without a pause.
-/// Returns the last id.
+/// Adds a watcher that gets every new event, and then watchers from the past. Asks for progress
+/// while those catch up and other clients write without a pause. Returns the last id.
 async fn catch_up_under_load(client: &mut Client, stream: &mut Stream) -> i64 {
     const LAST_ID: i64 = 4;
     for _ in 0..3 {
@@ -292,12 +292,20 @@ async fn catch_up_under_load(client: &mut Client, stream: &mut Stream) -> i64 {
             }
         }));
     }
-    for id in 2..=LAST_ID {
-        let start = {
-            let state = client.shared.state();
-            let oldest = state.compacted.max(state.recording.conditions.revision + 1);
-            oldest.max(state.newest - 60)
-        };
+    let start_before = |client: &Client, revisions: i64| {
+        let state = client.shared.state();
+        let oldest = state.compacted.max(state.recording.conditions.revision + 1);
+        oldest.max(state.newest - revisions)
+    };
+    let ahead = Watcher {
+        id: 2,
+        keys: Keys::between("a", "\0"),
+        start: start_before(client, 0),
+        ..Watcher::default()
+    };
+    stream.send(client, Message::Create(ahead));
+    for id in 3..=LAST_ID {
+        let start = start_before(client, 60);
         let watcher = watcher(client, id);
         client.idle(20).await;
         stream.send(client, Message::Create(Watcher { start, ..watcher }));
