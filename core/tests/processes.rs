@@ -263,7 +263,14 @@ fn a_comparison_measures_the_figures_that_were_asked_for() {
     let place = Place::new();
     let mut command = quorate(&["bench", "compare", "--etcd", "/nonexistent"]);
     command.args(["--seconds", "1", "--rounds", "1"]);
-    for figure in ["range of", "keep-alive", "per watcher"] {
+    command.args(["--dqlite", "/nonexistent", "--sql-mib", "1"]);
+    for figure in [
+        "range of",
+        "keep-alive",
+        "per watcher",
+        "SQL, 1 ",
+        "SQL, large",
+    ] {
         command.args(["--only", figure]);
     }
     command.arg("--directory").arg(place.parent.path());
@@ -272,7 +279,7 @@ fn a_comparison_measures_the_figures_that_were_asked_for() {
     assert!(output.status.success(), "{output:?}");
     assert!(said.contains("* one fsync: "), "{said}");
     let rows: Vec<&str> = said.lines().filter(|line| line.contains("| – |")).collect();
-    assert_eq!(rows.len(), 9, "four for each load, and one: {said}");
+    assert_eq!(rows.len(), 11, "four for each load, and three: {said}");
     assert!(
         rows.iter().all(|row| !row.contains("| – | – | – |")),
         "{said}"

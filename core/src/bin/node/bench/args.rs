@@ -27,6 +27,7 @@ pub(super) enum Target {
     #[command(flatten)]
     Load(Load),
     /// Run the same loads on three nodes of etcd and three of ours, in turn, and print a table.
+    /// Then the same for SQL, beside dqlite.
     Compare(Compare),
 }
 
@@ -233,6 +234,13 @@ pub(super) struct Compare {
     /// nodes are measured.
     #[arg(long, default_value = "etcd")]
     pub(super) etcd: PathBuf,
+    /// The program `dqlite-demo` of go-dqlite, with which SQL is compared. `--only SQL` measures
+    /// nothing else.
+    #[arg(long, default_value = "dqlite-demo")]
+    pub(super) dqlite: PathBuf,
+    /// The size of the large SQL database. dqlite keeps several copies of it in memory.
+    #[arg(long, default_value_t = 1024, value_name = "MIB")]
+    pub(super) sql_mib: u32,
     /// Do not measure our own nodes.
     #[arg(long)]
     pub(super) etcd_only: bool,

@@ -34,6 +34,16 @@ impl Cluster {
         directory: &Path,
         size: usize,
     ) -> Result<Self, Failure> {
+        Self::start_with(program, directory, size, |_| Vec::new()).await
+    }
+
+    /// As [`Self::start`], with further flags for the node at each position.
+    pub(crate) async fn start_with(
+        program: Program,
+        directory: &Path,
+        size: usize,
+        flags: impl Fn(usize) -> Vec<String>,
+    ) -> Result<Self, Failure> {
         let ports: Result<Vec<_>, _> = (0..2 * size).map(|_| Port::take()).collect();
         let ports = ports.context(Exit::Failed, "looking for a free port")?;
         let place = |index: usize| NodeLocation {
@@ -41,6 +51,7 @@ impl Cluster {
             client_port: ports[2 * index].number,
             peer_port: ports[2 * index + 1].number,
             directory: directory.join(format!("{}-{}", program.name(), index + 1)),
+            flags: flags(index),
         };
         let mut cluster = Self {
             places: (0..size).map(place).collect(),
@@ -129,7 +140,8 @@ impl Cluster {
 
     /// Starts a node again on the directory that it had.
     pub(crate) fn spawn(&mut self, index: usize) -> Result<(), Failure> {
-        let command = self.program.command(&self.places, index)?;
+        let mut command = self.program.command(&self.places, index)?;
+        command.args(&self.places[index].flags);
         self.nodes[index] = Some(Node::spawn(&self.places[index], command)?);
         Ok(())
     }

@@ -14,4 +14,5 @@ mod program;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use interrupt::or_interrupted;
+pub(crate) use ports::Port;
 pub(crate) use program::Program;

@@ -21,6 +21,8 @@ pub(super) struct NodeLocation {
     pub(super) client_port: u16,
     pub(super) peer_port: u16,
     pub(super) directory: PathBuf,
+    /// Further flags of its command line.
+    pub(super) flags: Vec<String>,
 }
 
 /// The process of a node. Dropping this value kills the process, so no run leaves one behind.

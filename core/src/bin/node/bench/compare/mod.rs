@@ -10,6 +10,7 @@
 //! * `round`: one system, measured once
 //! * `figures`: the measured values by name, over all rounds
 //! * `floor`: what one fsync and one round trip cost here
+//! * `sql`: SQL beside dqlite, as a second table
 //! * `table`: the figures of both systems and the targets, in Markdown
 
 mod bar;
@@ -17,6 +18,7 @@ mod figures;
 mod floor;
 mod plan;
 mod round;
+mod sql;
 mod table;
 
 use super::args::Compare;
@@ -50,17 +52,37 @@ impl Drop for Scratch {
     }
 }
 
-/// Measures and prints the table.
+/// Measures and prints the tables.
 pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
     let wanted = Selection::new(&compare.only);
+    let has_keys = !wanted.figures().is_empty();
+    let has_sql = !compare.etcd_only && !sql::figures(&wanted).is_empty();
     Limits::default()
         .within("rounds", compare.rounds, 1, 100)
         .within("seconds", compare.seconds, 1, 900)
         .within("write-seconds", compare.write_seconds, 0, 900)
         .within("idle-seconds", compare.idle_seconds, 0, 900)
         .within("kills", compare.kills, 0, 100)
-        .require(!wanted.figures().is_empty(), "--only selects no figure")
+        .within("sql-mib", compare.sql_mib.into(), 1, 16_384)
+        .require(has_keys || has_sql, "--only selects no figure")
         .finish()?;
+    let name = format!("quorate-bench-{}", std::process::id());
+    let scratch = Scratch::new(&compare.directory, &name)?;
+    print::text(&floor::measure(&scratch.0).context(Exit::Failed, "measuring the floor")?);
+    if has_keys {
+        print::text(&beside_etcd(compare, &wanted, &scratch).await?);
+    }
+    if has_sql {
+        print::text(&sql::compare(compare, &wanted, &scratch.0).await?);
+    }
+    Ok(())
+}
+
+async fn beside_etcd(
+    compare: &Compare,
+    wanted: &Selection,
+    scratch: &Scratch,
+) -> Result<String, Failure> {
     let etcd = Program::etcd(&compare.etcd);
     if etcd.is_none() {
         let path = compare.etcd.display();
@@ -69,9 +91,6 @@ pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
     let ours = (!compare.etcd_only).then(Program::ourselves).transpose()?;
     let programs = etcd.into_iter().chain(ours);
     let mut measured: Vec<_> = programs.map(|one| (one, Figures::default())).collect();
-    let name = format!("quorate-bench-{}", std::process::id());
-    let scratch = Scratch::new(&compare.directory, &name)?;
-    let floor = floor::measure(&scratch.0).context(Exit::Failed, "measuring the floor")?;
     for number in 1..=compare.rounds {
         let mut turns: Vec<_> = measured.iter_mut().collect();
         if number.is_multiple_of(2) {
@@ -82,7 +101,7 @@ pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
             let directory = Scratch::new(&scratch.0, &format!("{}-{number}", program.name()))?;
             let mut round = Round {
                 compare,
-                wanted: &wanted,
+                wanted,
                 program,
                 directory: &directory.0,
                 figures,
@@ -90,6 +109,5 @@ pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
             round.measure(number == 1).await?;
         }
     }
-    print::text(&(floor + &table::markdown(&measured, &wanted)));
-    Ok(())
+    Ok(table::markdown(&measured, wanted))
 }

@@ -29,7 +29,8 @@ pub(super) fn markdown(measured: &[(Program, Figures)], selection: &Selection) -
     text
 }
 
-fn row(figure: &Figure, etcd: Option<f64>, ours: Option<f64>) -> String {
+/// One line of a table. `etcd` is the figure of the other system.
+pub(super) fn row(figure: &Figure, etcd: Option<f64>, ours: Option<f64>) -> String {
     let decimals = figure.decimals;
     let shown =
         |value: Option<f64>| value.map_or("–".into(), |value| format!("{value:.decimals$}"));

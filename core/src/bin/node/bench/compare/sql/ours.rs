@@ -1,0 +1,102 @@
+//! Three nodes of ours with SQL ports, and a client of libSQL's protocol.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use super::{DATABASE, NODES, Written, connect, used_bytes};
+use crate::exit::{Context, Exit, Failure};
+use crate::processes::{self, Port, Program};
+
+/// The nodes, with one database.
+pub(super) struct Cluster {
+    pub(super) nodes: processes::Cluster,
+    leader: usize,
+    leader_directory: PathBuf,
+    ports: Vec<Port>,
+    token: String,
+}
+
+impl Cluster {
+    pub(super) async fn start(program: &Path, directory: &Path) -> Result<Self, Failure> {
+        let ports: io::Result<Vec<_>> = (0..NODES).map(|_| Port::take()).collect();
+        let ports = ports.context(Exit::Failed, "looking for a free port")?;
+        let flags = |index: usize| {
+            let listen = format!("--listen-sql=127.0.0.1:{}", ports[index].number);
+            vec![listen, "--sql-max-database-mib=65536".to_owned()]
+        };
+        let ours = Program::Quorate(program.to_owned());
+        let nodes = processes::Cluster::start_with(ours, directory, NODES, flags).await?;
+        let mut create = Command::new(program);
+        create.args(["sql", "create", DATABASE, "--data-dir"]);
+        let created = create.arg(directory.join(nodes.name(0))).output();
+        let created = created.context(Exit::Failed, "creating the database")?;
+        if !created.status.success() {
+            let said = String::from_utf8_lossy(&created.stderr).into_owned();
+            return Err(Failure::new(Exit::Failed, said));
+        }
+        let leader = nodes.leader().await?;
+        Ok(Self {
+            leader,
+            leader_directory: directory.join(nodes.name(leader)),
+            token: String::from_utf8_lossy(&created.stdout).trim().to_owned(),
+            nodes,
+            ports,
+        })
+    }
+
+    /// The bytes of the leader's segments, without the zeros that fill the block of each batch.
+    pub(super) fn log_bytes(&self) -> io::Result<u64> {
+        used_bytes(&self.leader_directory, |name| name.ends_with(".wal"), 4096)
+    }
+
+    /// Connects to the leader, as the clients of dqlite do.
+    pub(super) async fn connect(&self) -> io::Result<Client> {
+        let token = &self.token;
+        Ok(Client {
+            stream: connect(self.ports[self.leader].number).await?,
+            head: format!("POST /v2/pipeline HTTP/1.1\r\nAuthorization: Bearer {token}\r\n"),
+        })
+    }
+}
+
+/// A connection to an SQL port.
+pub(super) struct Client {
+    stream: BufReader<TcpStream>,
+    head: String,
+}
+
+impl Client {
+    /// Runs a statement on a stream of its own, as `@libsql/client` does.
+    pub(super) async fn execute(&mut self, sql: &str) -> io::Result<Written> {
+        let requests = json!([{"type": "execute", "stmt": {"sql": sql}}, {"type": "close"}]);
+        let body = json!({ "requests": requests }).to_string();
+        let reply = call(&mut self.stream, &self.head, &body).await?;
+        match serde_json::from_str::<Value>(&reply)?["results"][0]["type"].as_str() {
+            Some("ok") => Ok(Written::Committed),
+            _ if reply.contains("locked") => Ok(Written::Locked),
+            _ => Err(io::Error::other(reply)),
+        }
+    }
+}
+
+/// Sends a request of HTTP/1.1 that begins with `head`, and returns the body of the response.
+async fn call(stream: &mut BufReader<TcpStream>, head: &str, body: &str) -> io::Result<String> {
+    let length = body.len();
+    let request = format!("{head}Host: localhost\r\nContent-Length: {length}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes()).await?;
+    let (mut line, mut length) = (String::new(), None);
+    while stream.read_line(&mut line).await? > "\r\n".len() {
+        if let Some(number) = line.strip_prefix("content-length:") {
+            length = number.trim().parse().ok();
+        }
+        line.clear();
+    }
+    let mut body = vec![0; length.ok_or_else(|| io::Error::other("no whole response"))?];
+    stream.read_exact(&mut body).await?;
+    String::from_utf8(body).map_err(io::Error::other)
+}
