@@ -6,7 +6,7 @@
     clients.py tls LIBRARIES QUORATE      runs only the part of `run` that uses TLS
     clients.py ask LIBRARIES ENDPOINTS    runs them with a running store, such as a real etcd
     clients.py install-sql LIBRARIES      installs and builds the clients of libSQL
-    clients.py sql LIBRARIES QUORATE      runs them, and the one for Node over TLS too
+    clients.py sql LIBRARIES QUORATE      runs them and sqllogictest, also over TLS
 
 Each file in `clients/` is one client. `install` needs python3, npm, go, cargo and mvn. `run` needs
 etcdctl, java, openssl, ip and unshare. QUORATE_CLIENTS=etcdctl,jetcd limits a run to these clients.
@@ -47,6 +47,7 @@ JAVA = """<project>
 PORTS = [12379, 12389, 12399]
 # An address for documentation, which is no loopback address.
 HOST = "192.0.2.1"
+OTHER_HOST = "192.0.2.2"
 # The crate would need a TLS library besides, and aetcd has no TLS.
 WITHOUT_TLS = ["aetcd", "rust"]
 RUST = """[package]
@@ -60,6 +61,9 @@ tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 
 [workspace]
 """
+LIBSQL = """async-trait = "0.1"
+libsql = { version = "0.10", default-features = false, features = ["remote", "tls"] }
+sqllogictest = "0.29\""""
 
 
 def install(libraries):
@@ -188,14 +192,13 @@ def install_sql(libraries):
     folder = libraries / "sql"
     (folder / "src").mkdir(parents=True, exist_ok=True)
     venv.create(folder / "python", with_pip=True)
-    crate = 'libsql = { version = "0.10", default-features = false, features = ["remote", "tls"] }'
-    (folder / "Cargo.toml").write_text(RUST.replace('etcd-client = "=0.17.0"', crate))
+    (folder / "Cargo.toml").write_text(RUST.replace('etcd-client = "=0.17.0"', LIBSQL))
     shutil.copyfile(CLIENTS / "with_libsql.rs", folder / "src/main.rs")
     shutil.copyfile(CLIENTS / "with_libsql.mjs", folder / "client.mjs")
     for command in [
         ["python/bin/python", "-m", "pip", "install", "--quiet", "libsql"],
         ["npm", "install", "--silent", "--prefix", ".", "@libsql/client", "drizzle-orm"],
-        ["cargo", "build", "--target-dir", "target"],
+        ["cargo", "build", "--target-dir", "target", "--config", "profile.dev.debug=false"],
     ]:
         subprocess.run(command, cwd=folder, check=True)
 
@@ -204,14 +207,21 @@ def with_sql(libraries, quorate, folder, processes):
     """Runs each client of libSQL on a database of its own. It needs the address HOST."""
     installed = libraries / "sql"
     node = ["node", installed / "client.mjs"]
-    on_loopback = {
+    rust = [installed / "target/debug/client"]
+    clients = {
         "node": node,
         "python": [installed / "python/bin/python", CLIENTS / "with_libsql.py"],
-        "rust": [installed / "target/debug/client"],
+        "rust": rust,
     }
+    for script in sorted(CLIENTS.glob("sqllogic/*.slt")):
+        clients[f"sqllogictest-{script.stem}"] = [*rust, script]
     env = {name: value for name, value in os.environ.items() if "proxy" not in name.lower()}
     status = 0
-    for scheme, host, clients in [("http", "127.0.0.1", on_loopback), ("https", HOST, {"node": node})]:
+    # From now on, connections to HOST come from another address.
+    subprocess.run(["ip", "address", "add", f"{OTHER_HOST}/32", "dev", "lo"], check=True)
+    route = ["local", HOST, "dev", "lo", "table", "local"]
+    subprocess.run(["ip", "route", "replace", *route, "src", OTHER_HOST], check=True)
+    for scheme, host in [("http", "127.0.0.1"), ("https", HOST)]:
 
         def tell(*command):
             command = [quorate, *command, "--data-dir", folder / scheme]
@@ -223,7 +233,7 @@ def with_sql(libraries, quorate, folder, processes):
         until("the node answers", 30, lambda: tell("status"), processes)
         if scheme == "https":
             tell("client-cert", "app", "--out", folder / "files")
-            env["NODE_EXTRA_CA_CERTS"] = str(folder / "files/ca.crt")
+            env["NODE_EXTRA_CA_CERTS"] = env["SSL_CERT_FILE"] = str(folder / "files/ca.crt")
         for name, command in clients.items():
             arguments = [f"{scheme}://{address}", tell("sql", "create", name).strip()]
             ended = subprocess.run([*command, *arguments], cwd=folder, env=env, timeout=300)
