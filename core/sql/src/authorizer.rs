@@ -50,10 +50,12 @@ fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
+/// Whether this may leave something in the session that a new session does not have.
+pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
+    matches!(context.action, AuthAction::Pragma { .. }) || context.database_name == Some("temp")
+}
+
 /// Whether a client may do this.
-///
-/// Temporary tables are refused, because each idle session could keep memory in them. `VACUUM` is
-/// refused because it attaches a database.
 pub(crate) fn allows(context: &AuthContext<'_>) -> bool {
     match context.action {
         AuthAction::Pragma {
@@ -69,7 +71,6 @@ pub(crate) fn allows(context: &AuthContext<'_>) -> bool {
         | AuthAction::Read {
             table_name: name, ..
         } => !is_among(&FORBIDDEN, name),
-        AuthAction::Insert { .. } if context.database_name == Some("temp") => false,
         AuthAction::Insert { table_name }
         | AuthAction::Update { table_name, .. }
         | AuthAction::Delete { table_name }
@@ -80,6 +81,12 @@ pub(crate) fn allows(context: &AuthContext<'_>) -> bool {
         | AuthAction::DropIndex { table_name, .. }
         | AuthAction::CreateTrigger { table_name, .. }
         | AuthAction::DropTrigger { table_name, .. }
+        | AuthAction::CreateTempTable { table_name }
+        | AuthAction::CreateTempIndex { table_name, .. }
+        | AuthAction::CreateTempTrigger { table_name, .. }
+        | AuthAction::CreateTempView {
+            view_name: table_name,
+        }
         | AuthAction::CreateView {
             view_name: table_name,
         } => !table_name.eq_ignore_ascii_case(OWN_TABLE) && !is_among(&FORBIDDEN, table_name),
@@ -88,6 +95,10 @@ pub(crate) fn allows(context: &AuthContext<'_>) -> bool {
         | AuthAction::Transaction { .. }
         | AuthAction::Savepoint { .. }
         | AuthAction::DropView { .. }
+        | AuthAction::DropTempTable { .. }
+        | AuthAction::DropTempIndex { .. }
+        | AuthAction::DropTempTrigger { .. }
+        | AuthAction::DropTempView { .. }
         | AuthAction::Reindex { .. }
         | AuthAction::Analyze { .. } => true,
         _ => false,

@@ -21,7 +21,7 @@ const HEAD: &[u8] = b"SQLite format 3\0\x10\x00";
 const JOURNAL_KIND: std::ops::Range<usize> = 18..20;
 
 fn unusable(why: impl Display) -> SqlError {
-    SqlError::new("FILE_UNUSABLE", why)
+    SqlError::new("FILE_UNUSABLE", format!("cannot use the file: {why}"))
 }
 
 fn offset(number: u32) -> u64 {
@@ -86,7 +86,10 @@ impl Import {
                 "it is no SQLite file with pages of 4096 bytes. `PRAGMA page_size = 4096; VACUUM INTO` converts one",
             ));
         }
-        check(import.clone(), limits).map_err(unusable)?;
+        check(import.clone(), limits).map_err(|error| match error.code {
+            "FILE_UNUSABLE" => error,
+            _ => unusable(error),
+        })?;
         Ok(import)
     }
 
@@ -160,6 +163,10 @@ fn check(pages: Arc<dyn Pages>, mut limits: Limits) -> Result<(), SqlError> {
     let is_damaged = |text: &String| text.contains(char::REPLACEMENT_CHARACTER);
     if schema.iter().any(is_damaged) || texts("PRAGMA encoding")? != ["UTF-8"] {
         return Err(unusable("its schema is not in UTF-8"));
+    }
+    let virtual_tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage = 0";
+    if let Some(name) = texts(virtual_tables)?.first() {
+        return Err(unusable(format!("{name} is a virtual table")));
     }
     let findings = texts("PRAGMA integrity_check(1)")?;
     if findings != ["ok"] {

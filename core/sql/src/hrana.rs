@@ -28,12 +28,16 @@ pub enum Value {
 }
 
 impl Value {
-    /// Text that is not UTF-8 gets replacement characters.
+    /// Text that is not UTF-8 gets replacement characters. JSON has no infinite numbers, so they
+    /// become the text that SQLite prints for them.
     pub(crate) fn of(stored: ValueRef<'_>) -> Self {
         match stored {
             ValueRef::Null => Self::Null,
             ValueRef::Integer(number) => Self::Integer {
                 value: number.to_string(),
+            },
+            ValueRef::Real(value) if value.is_infinite() => Self::Text {
+                value: if value > 0.0 { "Inf" } else { "-Inf" }.to_owned(),
             },
             ValueRef::Real(value) => Self::Float { value },
             ValueRef::Text(text) => Self::Text {

@@ -14,6 +14,7 @@
 //! | `overlay`, `vfs` | the files that SQLite sees, and the functions by which it sees them |
 //! | `session` | one client's connection |
 //! | `authorizer`, `limits` | what a client may do, and how much |
+//! | `heap` | bounds the memory of a session |
 //! | `script` | splits SQL into statements, and says what each needs |
 //! | `hrana` | the messages of libSQL's protocol |
 //! | `error` | errors for clients |
@@ -22,6 +23,7 @@ mod authorizer;
 mod dump;
 mod error;
 pub mod file;
+mod heap;
 pub mod hrana;
 mod limits;
 mod overlay;
@@ -35,7 +37,8 @@ mod vfs;
 
 pub use dump::{Dump, Scope, load};
 pub use error::SqlError;
+pub use heap::{THREAD_STACK_BYTES, bound_sessions};
 pub use limits::Limits;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
 pub use pins::{Pin, Pins};
-pub use session::{Mode, Session};
+pub use session::{Interrupter, Mode, Session};

@@ -16,6 +16,9 @@ use crate::pages::{Layer, PAGE_BYTES, Pages};
 /// between transactions while the counter stays the same.
 const CHANGE_COUNTER: std::ops::Range<usize> = 24..28;
 
+/// The most bytes of scratch files between transactions.
+const TEMPORARY_BYTES: u64 = 1 << 20;
+
 /// Names an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handle {
@@ -88,10 +91,21 @@ impl Overlay {
 
     /// Lets go of the base, and returns what SQLite has committed on it.
     pub(crate) fn end(&mut self) -> Result<Option<Layer>, SqlError> {
+        // The journals are closed, so these bytes are those of temporary tables.
+        if self.scratch_bytes() > TEMPORARY_BYTES {
+            return Err(too_large(
+                "the temporary tables of the stream are too large",
+            ));
+        }
         let has_commit = self.has_commit()?;
         (self.base, self.may_write) = (None, false);
         let layer = std::mem::take(&mut self.layer);
         Ok(has_commit.then_some(layer))
+    }
+
+    /// Lets go of the base in the middle of a statement. Later reads fail.
+    pub(crate) fn abandon(&mut self) {
+        self.base = None;
     }
 
     pub(crate) fn open_scratch(&mut self) -> Handle {
@@ -167,8 +181,7 @@ impl Overlay {
     pub(crate) fn resize(&mut self, file: Handle, length: u64) -> Result<(), SqlError> {
         let growth = length.saturating_sub(self.length(file));
         if let Handle::Scratch(number) = file {
-            let used: usize = self.scratch.values().map(Vec::len).sum();
-            if growth.saturating_add(used as u64) > self.limits.scratch_bytes() {
+            if growth.saturating_add(self.scratch_bytes()) > self.limits.scratch_bytes() {
                 return Err(too_large(
                     "the transaction needs too much temporary space: see --sql-max-transaction-mib",
                 ));
@@ -189,6 +202,10 @@ impl Overlay {
         self.check_transaction(growth)?;
         self.layer.resize(count);
         Ok(())
+    }
+
+    fn scratch_bytes(&self) -> u64 {
+        self.scratch.values().map(|file| file.len() as u64).sum()
     }
 
     fn check_transaction(&self, growth: u64) -> Result<(), SqlError> {

@@ -1,8 +1,11 @@
 //! Splits SQL into statements, and says what each needs.
 //!
-//! Nothing here protects the data. A session refuses a write in a read, and a second statement.
+//! A wrong intent harms no data: a session refuses a write in a read, and a second statement.
 
 use std::ops::Range;
+
+/// The intent is sought in this many bytes, so that the search is brief.
+const INTENT_BYTES: usize = 4 << 10;
 
 /// What a statement needs when it begins a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +46,8 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-fn begins_with(sql: &str, words: &[&str]) -> bool {
+/// Whether a statement begins with these words.
+pub(crate) fn begins_with(sql: &str, words: &[&str]) -> bool {
     let mut tokens = tokens(sql).map(|place| &sql[place]);
     let mut words = words.iter();
     words.all(|word| {
@@ -53,9 +57,21 @@ fn begins_with(sql: &str, words: &[&str]) -> bool {
     })
 }
 
+/// Whether the text is one `VACUUM` of the database itself, without `INTO`.
+pub(crate) fn is_vacuum(sql: &str) -> bool {
+    let is_filler = |token: &str| token == ";" || token.eq_ignore_ascii_case("main");
+    begins_with(sql, &["VACUUM"]) && tokens(sql).skip(1).all(|place| is_filler(&sql[place]))
+}
+
+fn creates_trigger(sql: &str) -> bool {
+    let temporary = |word| begins_with(sql, &["CREATE", word, "TRIGGER"]);
+    begins_with(sql, &["CREATE", "TRIGGER"]) || temporary("TEMP") || temporary("TEMPORARY")
+}
+
 /// Guesses the intent of one statement from its first words.
 #[must_use]
 pub fn intent(sql: &str) -> Intent {
+    let sql = &sql[..sql.floor_char_boundary(INTENT_BYTES)];
     let reads = ["SELECT", "VALUES", "WITH", "EXPLAIN"];
     if reads.into_iter().any(|word| begins_with(sql, &[word])) {
         Intent::Read
@@ -81,10 +97,8 @@ pub fn split(script: &str) -> (Vec<&str>, &str) {
         if current.is_none() && token == ";" {
             continue;
         }
-        let (start, is_trigger) = *current.get_or_insert_with(|| {
-            let rest = &script[place.start..];
-            (place.start, begins_with(rest, &["CREATE", "TRIGGER"]))
-        });
+        let (start, is_trigger) =
+            *current.get_or_insert_with(|| (place.start, creates_trigger(&script[place.start..])));
         let is_behind_body = last[0] == ";" && last[1].eq_ignore_ascii_case("END");
         if token == ";" && (!is_trigger || is_behind_body) {
             statements.push(&script[start..place.end]);
@@ -96,4 +110,16 @@ pub fn split(script: &str) -> (Vec<&str>, &str) {
         statements,
         current.map_or("", |(start, _)| &script[start..]),
     )
+}
+
+/// The places of all statements of a whole script. The last one needs no semicolon.
+#[must_use]
+pub fn places(script: &str) -> Vec<Range<usize>> {
+    let (statements, rest) = split(script);
+    let place = |sql: &str| {
+        let start = sql.as_ptr().addr() - script.as_ptr().addr();
+        start..start + sql.len()
+    };
+    let all = statements.into_iter().chain([rest]);
+    all.filter(|sql| !sql.is_empty()).map(place).collect()
 }

@@ -7,25 +7,34 @@
 //! commits on one base have the same counter. So a session has to be dropped when its changes, or
 //! changes in its base, are not known to be committed.
 
-use std::sync::Arc;
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Batch, Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Batch, Connection, InterruptHandle, OpenFlags, OptionalExtension as _};
 
-use crate::authorizer;
 use crate::error::SqlError;
+use crate::heap::{self, Account};
 use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weight};
 use crate::limits::Limits;
 use crate::overlay::Overlay;
 use crate::pages::{Layer, Pages};
-use crate::vfs::OverlayVfs;
+use crate::vfs::{self, OverlayVfs};
+use crate::{authorizer, script};
 
 /// SQLite reports its progress after this many steps.
 const STEPS_PER_REPORT: u16 = 1000;
+
+/// The most bytes of SQLite's heap that a session keeps between statements: its schema, its
+/// savepoints and its page caches.
+const KEPT_BYTES: i64 = 6 << 20;
+/// The same after a statement that adds to the schema. It is lower, so that every other session can
+/// load that schema and still has room for its page cache.
+const SCHEMA_BYTES: i64 = 4 << 20;
 
 /// The limits of SQLite that are lower than its defaults.
 const SQLITE_LIMITS: [(Limit, i32); 7] = [
@@ -62,6 +71,27 @@ struct Hooks {
     steps: AtomicU64,
     /// Set while the session runs a statement of its own.
     is_trusted: AtomicBool,
+    /// Set when the session may differ from a new one.
+    is_marked: AtomicBool,
+    is_interrupted: AtomicBool,
+}
+
+/// Ends the statements of a session from another thread.
+pub struct Interrupter {
+    hooks: Arc<Hooks>,
+    handle: InterruptHandle,
+    overlay: Arc<Mutex<Overlay>>,
+}
+
+impl Interrupter {
+    /// Ends the running statement soon. The session has to be dropped afterwards.
+    pub fn interrupt(&self) {
+        // The flag also reaches a statement that has not begun yet.
+        self.hooks.is_interrupted.store(true, Ordering::Relaxed);
+        self.handle.interrupt();
+        // A slow function may still run for long, and the base keeps old pages on the disk.
+        vfs::lock(&self.overlay).abandon();
+    }
 }
 
 /// A connection of SQLite on an overlay.
@@ -70,6 +100,7 @@ pub struct Session {
     connection: Connection,
     vfs: OverlayVfs,
     hooks: Arc<Hooks>,
+    heap: Cell<Account>,
 }
 
 impl Session {
@@ -86,9 +117,11 @@ impl Session {
             connection: Connection::open_with_flags_and_vfs("main", flags, vfs.name())?,
             vfs,
             hooks: Arc::default(),
+            heap: Cell::default(),
         };
-        let configured = session.configure(limits.steps);
-        session.checked(configured.map_err(|error| SqlError::from(error).into_fatal()))?;
+        session.configure(limits.steps)?;
+        session
+            .own(|own| own.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -256"))?;
         session.end()?;
         Ok(session)
     }
@@ -100,10 +133,19 @@ impl Session {
         for (limit, value) in SQLITE_LIMITS {
             connection.set_limit(limit, value)?;
         }
-        connection.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -256")?;
         let hooks = Arc::clone(&self.hooks);
         connection.authorizer(Some(move |context: AuthContext<'_>| {
-            if hooks.is_trusted.load(Ordering::Relaxed) || authorizer::allows(&context) {
+            if !heap::has_stack() {
+                return Authorization::Deny;
+            }
+            // A trigger or a view is the client's, also inside a statement of our own.
+            if hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none() {
+                return Authorization::Allow;
+            }
+            if authorizer::marks_session(&context) {
+                hooks.is_marked.store(true, Ordering::Relaxed);
+            }
+            if authorizer::allows(&context) {
                 Authorization::Allow
             } else {
                 Authorization::Deny
@@ -111,12 +153,30 @@ impl Session {
         }))?;
         let hooks = Arc::clone(&self.hooks);
         let is_over = move || {
-            hooks
+            let done = hooks
                 .steps
-                .fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed)
-                >= steps
+                .fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed);
+            done >= steps || hooks.is_interrupted.load(Ordering::Relaxed)
         };
         connection.progress_handler(STEPS_PER_REPORT.into(), Some(is_over))
+    }
+
+    /// Prepares the session for another client. `None` if that client could notice the last one.
+    /// All that the session has seen has to be committed.
+    #[must_use]
+    pub fn recycled(self) -> Option<Self> {
+        vfs::forget_last_insert(&self.connection);
+        (self.is_autocommit() && !self.hooks.is_marked.load(Ordering::Relaxed)).then_some(self)
+    }
+
+    /// A handle that ends this session's statements.
+    #[must_use]
+    pub fn interrupter(&self) -> Interrupter {
+        Interrupter {
+            hooks: Arc::clone(&self.hooks),
+            handle: self.connection.get_interrupt_handle(),
+            overlay: self.vfs.shared_overlay(),
+        }
     }
 
     /// Gives the session the base of its next transaction.
@@ -142,7 +202,7 @@ impl Session {
     /// made changes too, as `INSERT OR FAIL` does.
     ///
     /// # Errors
-    /// When the base cannot be read.
+    /// When the base cannot be read, or temporary tables are too large.
     pub fn end(&mut self) -> Result<Option<Layer>, SqlError> {
         self.vfs.overlay().end()
     }
@@ -158,17 +218,45 @@ impl Session {
         statement: &Statement,
         room: &mut usize,
     ) -> Result<Rows, SqlError> {
-        self.checked(self.rows(sql, statement, room))
+        if script::is_vacuum(sql) {
+            return self.checked(KEPT_BYTES, || self.vacuum());
+        }
+        let mut words = ["CREATE", "ALTER", "ANALYZE"].into_iter();
+        let kept = match words.any(|word| script::begins_with(sql, &[word])) {
+            true => SCHEMA_BYTES,
+            false => KEPT_BYTES,
+        };
+        self.checked(kept, || self.rows(sql, statement, room))
+    }
+
+    /// SQLite attaches a temporary database for this, which no client may do.
+    fn vacuum(&self) -> Result<Rows, SqlError> {
+        self.check_writable()?;
+        self.connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 1)?;
+        let vacuumed = self.trusted(|own| own.execute_batch("VACUUM"));
+        self.connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+        vacuumed?;
+        Ok(Rows::default())
+    }
+
+    fn check_writable(&self) -> Result<(), SqlError> {
+        match self.vfs.overlay().may_write() {
+            true => Ok(()),
+            false => Err(SqlError::new(
+                "SQLITE_READONLY",
+                "this transaction may only read",
+            )),
+        }
     }
 
     fn rows(&self, sql: &str, asked: &Statement, room: &mut usize) -> Result<Rows, SqlError> {
-        let mut statement = self.prepare(sql)?;
-        let writes = !statement.readonly() && statement.is_explain() == 0;
-        if writes && !self.vfs.overlay().may_write() {
-            return Err(SqlError::new(
-                "SQLITE_READONLY",
-                "this transaction may only read",
-            ));
+        // SQLite does not notice for every error that its schema is old.
+        let mut statement = self.prepare(sql).or_else(|_| {
+            self.trusted(read_schema)?;
+            self.prepare(sql)
+        })?;
+        if !statement.readonly() && statement.is_explain() == 0 {
+            self.check_writable()?;
         }
         bind(&mut statement, asked)?;
         let before = self.connection.total_changes();
@@ -202,9 +290,9 @@ impl Session {
     /// # Errors
     /// As [`Self::run`].
     pub fn describe(&mut self, sql: &str, room: &mut usize) -> Result<Description, SqlError> {
-        // A read of the schema makes SQLite notice that another session has changed it.
-        self.own(|own| own.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(())))?;
-        let described = self.prepare(sql).and_then(|statement| {
+        self.checked(KEPT_BYTES, || {
+            self.trusted(read_schema)?;
+            let statement = self.prepare(sql)?;
             take(room, sql.len() + 16 * statement.parameter_count())?;
             let parameter = |index| Parameter {
                 name: statement.parameter_name(index).map(str::to_owned),
@@ -215,8 +303,7 @@ impl Session {
                 is_explain: statement.is_explain() != 0,
                 is_readonly: statement.readonly(),
             })
-        });
-        self.checked(described)
+        })
     }
 
     /// Whether the transaction with this id has committed or was given up. `None` if neither.
@@ -247,13 +334,19 @@ impl Session {
         })
     }
 
-    /// Runs statements of our own, which the authorizer does not judge.
+    /// Runs statements of our own. Every error is fatal.
     fn own<T>(&self, job: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SqlError> {
+        let result = self.checked(KEPT_BYTES, || Ok(self.trusted(job)?));
+        result.map_err(SqlError::into_fatal)
+    }
+
+    /// Runs statements that the authorizer does not judge.
+    fn trusted<T>(&self, job: impl FnOnce(&Connection) -> T) -> T {
         self.hooks.steps.store(0, Ordering::Relaxed);
         self.hooks.is_trusted.store(true, Ordering::Relaxed);
         let result = job(&self.connection);
         self.hooks.is_trusted.store(false, Ordering::Relaxed);
-        self.checked(result.map_err(|error| SqlError::from(error).into_fatal()))
+        result
     }
 
     /// Prepares exactly one statement. `Connection::prepare` would recurse once for each statement
@@ -276,11 +369,33 @@ impl Session {
         Ok(statement)
     }
 
-    /// Replaces a result by the failure of a file, if there was one.
-    fn checked<T>(&self, result: Result<T, SqlError>) -> Result<T, SqlError> {
-        let failure = self.vfs.overlay().failure.clone();
-        failure.map_or(result, |failure| Err(failure.into_fatal()))
+    /// Runs a job of SQLite, after which the session may keep `kept` bytes. The failure of a file
+    /// or a lack of memory replaces the result.
+    fn checked<T>(
+        &self,
+        kept: i64,
+        job: impl FnOnce() -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let result = heap::counted(&self.heap, job);
+        if let Some(failure) = self.vfs.overlay().failure.clone() {
+            return Err(failure.into_fatal());
+        }
+        let why = match self.heap.get() {
+            heap if heap.is_exceeded => {
+                "the statement needs too much memory, or is nested too deeply"
+            }
+            heap if heap.bytes > kept => {
+                "the schema, savepoints and temporary tables need too much memory"
+            }
+            _ => return result,
+        };
+        Err(SqlError::fatal("SQLITE_NOMEM", why))
     }
+}
+
+/// Makes SQLite notice that another session has changed the schema.
+fn read_schema(connection: &Connection) -> rusqlite::Result<()> {
+    connection.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))
 }
 
 /// Takes bytes from the room for results. The error is fatal, because SQLite commits a statement

@@ -14,9 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{ptr, slice};
 
-use rusqlite::ffi;
+use rusqlite::{Connection, ffi};
 
 use crate::error::SqlError;
+use crate::heap;
 use crate::overlay::{Handle, Overlay};
 
 /// Makes the names of the entries in SQLite's list unique.
@@ -109,6 +110,11 @@ impl OverlayVfs {
         self.name.to_str().expect("the name was made from a str")
     }
 
+    /// The files, for another thread.
+    pub(crate) fn shared_overlay(&self) -> Arc<Mutex<Overlay>> {
+        Arc::clone(&self.overlay)
+    }
+
     /// The files. The guard must be dropped before the next call of SQLite.
     pub(crate) fn overlay(&self) -> MutexGuard<'_, Overlay> {
         lock(&self.overlay)
@@ -125,7 +131,13 @@ impl Drop for OverlayVfs {
     }
 }
 
-fn lock(overlay: &Mutex<Overlay>) -> MutexGuard<'_, Overlay> {
+/// Sets `last_insert_rowid()` to 0, as on a new connection. rusqlite has no function for this.
+pub(crate) fn forget_last_insert(connection: &Connection) {
+    // SAFETY: the handle is that of an open connection, which only this thread uses.
+    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) };
+}
+
+pub(crate) fn lock(overlay: &Mutex<Overlay>) -> MutexGuard<'_, Overlay> {
     overlay.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -143,7 +155,7 @@ unsafe fn with(
         (&*file.overlay, file.handle)
     };
     let mut overlay = lock(overlay);
-    operation(&mut overlay, handle).unwrap_or_else(|error| {
+    heap::uncounted(|| operation(&mut overlay, handle)).unwrap_or_else(|error| {
         overlay.failure.get_or_insert(error);
         ffi::SQLITE_IOERR
     })

@@ -91,7 +91,7 @@ const MAX_CONNECTIONS_PER_MEMBER: u32 = 16;
 const MAX_METRICS_CONNECTIONS: u32 = 32;
 
 /// Connections at the SQL port at a time.
-const MAX_SQL_CONNECTIONS: u32 = 256;
+pub const MAX_SQL_CONNECTIONS: u32 = 256;
 
 /// The pool for the members' own calls. Each member gets a quarter of this number whatever the
 /// others hold. An honest member relays the calls of all [`STRANGERS`], and makes a dozen more.
@@ -275,6 +275,7 @@ impl Node {
                 status: Arc::clone(&handle.status),
                 admission: Arc::clone(&handle.admission),
                 overview: Arc::clone(&overview),
+                sql: Arc::clone(&handle.sql),
             },
             quota.clone(),
         );

@@ -29,7 +29,7 @@ fn assert_private(directory: &Path) {
     }
 }
 
-fn backup(world: &World, name: &str) -> Vec<u8> {
+pub(super) fn backup(world: &World, name: &str) -> Vec<u8> {
     let mut client = MaintenanceClient::new(world.channel(name));
     block_on(async {
         let pieces = client.snapshot(SnapshotRequest {}).await;

@@ -2,16 +2,21 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::world::{World, node};
+use super::clients::put;
+use super::machine_users::backup;
+use super::world::{Said, World, node};
 use crate::ports::free_ports;
 use crate::running::eventually;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Sends one request over HTTP/1.1. Returns the status and the first line of the body as JSON.
+/// Sends one request over HTTP/1.1. Returns the status and the body as JSON; several lines are
+/// an array.
 fn post(port: u16, path: &str, headers: &str, body: &Value) -> (u16, Value) {
     let body = body.to_string();
     let request = format!(
@@ -24,11 +29,15 @@ fn post(port: u16, path: &str, headers: &str, body: &Value) -> (u16, Value) {
     // A server that has not read the body may reset the connection behind its response.
     let _ = stream.read_to_string(&mut response);
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    let line = body.lines().next().unwrap_or_default();
-    (
-        head[9..12].parse().unwrap(),
-        serde_json::from_str(line).unwrap_or_default(),
-    )
+    let lines = body
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap_or_default());
+    let mut lines: Vec<Value> = lines.collect();
+    let body = match lines.len() {
+        1 => lines.remove(0),
+        _ => lines.into(),
+    };
+    (head[9..12].parse().unwrap(), body)
 }
 
 fn bearer(token: &str) -> String {
@@ -56,12 +65,12 @@ fn first_value(reply: &Value, place: usize) -> &Value {
 }
 
 /// Starts `N` nodes with SQL ports, and creates `shop` with a counter. Returns its header too.
-fn shop<const N: usize>() -> (World, [u16; N], String) {
+fn shop<const N: usize>(flags: &[&str]) -> (World, [u16; N], String) {
     let (mut world, ports) = (World::new(), free_ports::<N>());
     for (name, port) in NAMES.into_iter().zip(ports) {
         let flag = format!("--listen-sql=127.0.0.1:{port}");
         match name {
-            "a" => world.start(name, &["start", &flag]),
+            "a" => world.start(name, &[&["start", &flag], flags].concat()),
             _ => world.join(name, "a", &[&flag]),
         }
     }
@@ -76,7 +85,7 @@ fn shop<const N: usize>() -> (World, [u16; N], String) {
 
 #[test]
 fn writers_at_all_nodes_wait_their_turn_and_a_commit_survives_the_leader() {
-    let (mut world, ports, token) = shop::<3>();
+    let (mut world, ports, token) = shop::<3>(&[]);
     std::thread::scope(|scope| {
         for port in ports.into_iter().cycle().take(9) {
             let token = &token;
@@ -151,7 +160,7 @@ fn writers_at_all_nodes_wait_their_turn_and_a_commit_survives_the_leader() {
 
 #[test]
 fn a_token_opens_one_database_and_nothing_else() {
-    let (world, [port], token) = shop::<1>();
+    let (world, [port], token) = shop::<1>(&[]);
     let other = bearer(&world.ask("a", &["sql", "create", "other"]).done());
     let status = |path: &str, headers: &str| post(port, path, headers, &json!({})).0;
     assert_eq!(status("/v2/pipeline", &token), 200);
@@ -184,7 +193,7 @@ fn a_token_opens_one_database_and_nothing_else() {
 
 #[test]
 fn a_database_goes_to_a_file_and_comes_back() {
-    let (world, _, _) = shop::<1>();
+    let (world, _, _) = shop::<1>(&[]);
     let sql = |arguments: &[&str]| world.ask("a", &[&["sql"][..], arguments].concat());
     let file = world.path("shop.db");
     let file = file.to_str().unwrap();
@@ -215,4 +224,246 @@ fn a_database_goes_to_a_file_and_comes_back() {
     std::fs::write(file, [7; 8192]).unwrap();
     sql(&["import", "damaged", file]).refused(1, "no SQLite file");
     assert_eq!(sql(&["list"]).done().lines().count(), 1);
+}
+
+#[test]
+fn the_tour_of_the_readme_survives_the_leader() {
+    let readme = include_str!("../../../README.md");
+    let mut blocks = readme.split("```").filter_map(|it| it.strip_prefix("sh\n"));
+    let tour = blocks.find(|block| block.contains("quorate sql create"));
+    let (before, rest) = tour.unwrap().split_once("\nkill ").unwrap();
+    let (_, after) = rest.split_once('\n').unwrap();
+
+    let mut world = World::cluster(&NAMES);
+    let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
+    let directory = world.path("");
+    let typed = |lines: &str| {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-ec", lines]).current_dir(&directory);
+        Said::of(&shell.env_clear().env("PATH", programs).output().unwrap()).done()
+    };
+    typed(before);
+    world.kill("a");
+    eventually("a new leader serves", || {
+        let said = world.ask("c", &["sql", "shell", "shop", "SELECT 1"]);
+        said.code == Some(0)
+    });
+    let said = typed(after);
+    assert!(said.contains("tea") && said.contains("cake"), "{said}");
+}
+
+#[test]
+fn batches_cursors_and_stored_texts_follow_the_protocol() {
+    let (_world, [port], token) = shop::<1>(&[]);
+    let step = |sql: &str, condition: Value| json!({"stmt": {"sql": sql}, "condition": condition});
+    let batch = json!({"steps": [
+        step("SELECT n, 1e999 FROM counter", Value::Null),
+        step("SELECT nothing_known", json!({"type": "ok", "step": 0})),
+        step("DELETE FROM counter", json!({"type": "ok", "step": 1})),
+        step("SELECT 3", json!({"type": "and", "conds": [
+            {"type": "error", "step": 1},
+            {"type": "not", "cond": {"type": "ok", "step": 2}},
+            {"type": "is_autocommit"},
+        ]})),
+    ]});
+    let (_, lines) = post(port, "/v3/cursor", &token, &json!({ "batch": batch }));
+    let entries = lines.as_array().unwrap()[1..].iter();
+    let kinds: Vec<_> = entries
+        .map(|entry| entry["type"].as_str().unwrap())
+        .collect();
+    assert_eq!(
+        kinds.join(" "),
+        "step_begin row step_end step_error step_begin row step_end"
+    );
+    assert_eq!(lines[2]["row"][1], json!({"type": "text", "value": "Inf"}));
+
+    let requests = json!([
+        {"type": "store_sql", "sql_id": 7, "sql": "UPDATE counter SET n = :n RETURNING n"},
+        {"type": "describe", "sql_id": 7},
+        {"type": "sequence", "sql": "UPDATE counter SET n = 1; UPDATE counter SET n = n + 1"},
+        {"type": "execute", "stmt": {"sql": "SELECT n FROM counter"}},
+        {"type": "close"},
+    ]);
+    let call = json!({"baton": lines[0]["baton"], "requests": requests});
+    let (_, reply) = post(port, "/v3/pipeline", &token, &call);
+    let described = &reply["results"][1]["response"]["result"];
+    assert_eq!(described["params"], json!([{"name": ":n"}]), "{reply}");
+    assert_eq!(described["is_readonly"], false);
+    assert_eq!(first_value(&reply, 3), "2");
+    // The next client gets the same session, and none of its texts.
+    let call = json!({"requests": [{"type": "describe", "sql_id": 7}]});
+    let (_, reply) = post(port, "/v3/pipeline", &token, &call);
+    assert_eq!(reply["results"][0]["error"]["code"], "BAD_REQUEST");
+}
+
+#[test]
+fn an_idle_or_endless_transaction_is_rolled_back_and_the_next_writer_goes_on() {
+    let flags = [
+        "--sql-idle-ms=100",
+        "--sql-transaction-ms=3000",
+        "--sql-max-steps=1000000000000",
+    ];
+    let (world, [port], token) = shop::<1>(&flags);
+    let run = |baton: &Value, statements: &[&str]| pipeline(port, &token, baton, statements);
+    let add = || {
+        let added = run(&Value::Null, &["UPDATE counter SET n = n + 1 RETURNING n"]);
+        first_value(&added, 0).clone()
+    };
+    let idle = run(&Value::Null, &["BEGIN", "DELETE FROM counter"]);
+    assert_eq!(add(), "1");
+    assert_eq!(run(&idle["baton"], &["COMMIT"])["code"], "STREAM_EXPIRED");
+
+    // Two statements that went on would hold all threads that the database may use.
+    let endless =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n";
+    std::thread::scope(|scope| {
+        for first in ["BEGIN READONLY", "BEGIN"] {
+            scope.spawn(move || {
+                let reply = run(&Value::Null, &[first, "DELETE FROM counter", endless]);
+                assert_eq!(reply["code"], "TRANSACTION_TIMEOUT", "{reply}");
+            });
+        }
+        put(&world, "a", "key", "value");
+    });
+    assert_eq!(add(), "2");
+    let said = world.ask("b", &["start", "--sql-idle-ms=0"]);
+    said.refused(2, "--sql-idle-ms is 1 to");
+}
+
+#[test]
+fn no_statement_exhausts_the_heap_or_the_stack_of_a_node() {
+    let (_world, [port], token) = shop::<1>(&[]);
+    let nested = |levels, wrap: fn(&str) -> String| {
+        (0..levels).fold("SELECT n AS x FROM counter".to_owned(), |inner, _| {
+            wrap(&inner)
+        })
+    };
+    let doubling = nested(40, |inner| format!("SELECT x + x AS x FROM ({inner})"));
+    let deep = nested(40, |inner| {
+        format!(
+            "SELECT * FROM ({inner} LIMIT 9){}",
+            " UNION ALL SELECT 1".repeat(499)
+        )
+    });
+    let large = |number| format!("max(printf('%.999999c', n + {number}))");
+    let wide: Vec<_> = (0..200).map(large).collect();
+    let wide = format!("SELECT length({}) FROM counter", wide.join("), length("));
+    let savepoint = format!("SAVEPOINT {}", "s".repeat(900_000));
+    let view = format!(
+        "CREATE VIEW v AS SELECT n IN (0{}) FROM counter",
+        ",n".repeat(100_000)
+    );
+    for (sql, times) in [
+        (doubling, 1),
+        (deep, 1),
+        (wide, 1),
+        (savepoint, 100),
+        (view, 1),
+    ] {
+        let mut requests = vec![json!({"type": "store_sql", "sql_id": 1, "sql": sql})];
+        requests.resize(1 + times, json!({"type": "execute", "stmt": {"sql_id": 1}}));
+        let (_, reply) = post(
+            port,
+            "/v3/pipeline",
+            &token,
+            &json!({ "requests": requests }),
+        );
+        assert_eq!(
+            reply["code"],
+            "SQLITE_NOMEM",
+            "{sql:.50}: {:.300}",
+            reply.to_string()
+        );
+    }
+    let views = pipeline(
+        port,
+        &token,
+        &Value::Null,
+        &["SELECT count(*) FROM sqlite_schema"],
+    );
+    assert_eq!(first_value(&views, 0), "1");
+}
+
+#[test]
+fn neither_waiting_writers_nor_strangers_keep_a_transaction_from_its_commit() {
+    let (_world, [port], token) = shop::<1>(&["--sql-idle-ms=30000"]);
+    let open = pipeline(
+        port,
+        &token,
+        &Value::Null,
+        &["BEGIN", "UPDATE counter SET n = 1"],
+    );
+    let begun = |headers: &str, length: usize, body: &str| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let head = "POST /v2/pipeline HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n";
+        write!(
+            stream,
+            "{head}{headers}Content-Length: {length}\r\n\r\n{body}"
+        )
+        .unwrap();
+        stream
+    };
+    let _silent: Vec<_> = (0..60).map(|_| begun(&bearer("x"), 9, "")).collect();
+    let add = json!({"type": "execute", "stmt": {"sql": "UPDATE counter SET n = n + 1"}});
+    let add = json!({"requests": [add, {"type": "close"}]}).to_string();
+    let writers: Vec<_> = (0..150).map(|_| begun(&token, add.len(), &add)).collect();
+    let done = pipeline(port, &token, &open["baton"], &["COMMIT", "close"]);
+    assert_eq!(done["results"][0]["type"], "ok", "{done}");
+    for mut writer in writers {
+        let mut response = String::new();
+        writer.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+    let count = pipeline(port, &token, &Value::Null, &["SELECT n FROM counter"]);
+    assert_eq!(first_value(&count, 0), "151");
+}
+
+#[test]
+fn a_database_and_its_token_survive_a_recovery_and_a_restore() {
+    let (mut world, [port], token) = shop::<1>(&[]);
+    let listen = format!("--listen-sql=127.0.0.1:{port}");
+    let add = || {
+        eventually("the node serves SQL", || {
+            let read = pipeline(port, &token, &Value::Null, &["SELECT 1", "close"]);
+            first_value(&read, 0) == "1"
+        });
+        let sql = "UPDATE counter SET n = n + 1 RETURNING n";
+        first_value(&pipeline(port, &token, &Value::Null, &[sql]), 0).clone()
+    };
+    assert_eq!(add(), "1");
+    let file = world.path("backup.db");
+    std::fs::write(&file, backup(&world, "a")).unwrap();
+    assert_eq!(add(), "2");
+
+    world.stop("a");
+    world.ask("a", &["recover", "--yes"]).done();
+    world.start("a", &["start", "--existing", &listen]);
+    assert_eq!(add(), "3");
+
+    world.stop("a");
+    let mut restore = world.command("b", &["restore", file.to_str().unwrap()]);
+    Said::of(&restore.output().unwrap()).done();
+    world.start("b", &["start", "--existing", &listen]);
+    assert_eq!(add(), "2");
+}
+
+#[test]
+fn a_spare_passes_statements_on() {
+    let (mut world, _, token) = shop::<1>(&["--standbys=0"]);
+    let [port] = free_ports();
+    world.join("b", "a", &[&format!("--listen-sql=127.0.0.1:{port}")]);
+    let count = || {
+        pipeline(
+            port,
+            &token,
+            &Value::Null,
+            &["SELECT n FROM counter", "close"],
+        )
+    };
+    eventually("the spare knows the leader", || {
+        first_value(&count(), 0) == "0"
+    });
+    world.until("a", "b is a spare", |status| {
+        node(status, "b")["role"] == "spare"
+    });
 }

@@ -173,7 +173,30 @@ fn a_file_goes_out_and_comes_in_unless_it_is_damaged() {
     target.commit("INSERT INTO t VALUES (2)");
     assert_eq!(query(target.view(), COUNT), "202");
 
+    let plain = Connection::open(&path).unwrap();
+    let schema = "PRAGMA writable_schema = ON; INSERT INTO sqlite_schema
+        VALUES ('table', 'v', 'v', 0, 'CREATE VIRTUAL TABLE v USING fts5(x)')";
+    plain.execute_batch(schema).unwrap();
+    drop(plain);
+    assert!(refusal().contains("v is a virtual table"));
+    let plain = Connection::open(&path).unwrap();
+    let schema = "PRAGMA writable_schema = ON; DELETE FROM sqlite_schema WHERE name = 'v'";
+    plain.execute_batch(schema).unwrap();
+    drop(plain);
+
     let file = disk.open(&path, Open::Existing).unwrap();
     file.write_at(4096, &[0xff; 64]).unwrap();
     assert!(!refusal().contains("journal"));
+}
+
+#[test]
+fn vacuum_shrinks_the_database_and_the_store() {
+    let replica = with_table();
+    replica.commit(&fill(200));
+    replica.commit("DELETE FROM t WHERE rowid > 1");
+    replica.commit("VACUUM;");
+    assert_eq!(replica.view().count(), 2);
+    assert_eq!(stored_pages(&replica), 2);
+    assert_eq!(query(replica.view(), COUNT), "1");
+    assert_eq!(query(replica.view(), "PRAGMA integrity_check"), "ok");
 }

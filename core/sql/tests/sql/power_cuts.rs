@@ -92,7 +92,8 @@ fn transaction(number: u32, rng: &mut SmallRng) -> String {
         1 => format!("ALTER TABLE noise ADD COLUMN c{number}"),
         2..5 => "CREATE INDEX IF NOT EXISTS i ON t (substr(x, 1, 20))".to_owned(),
         5..8 => "DROP INDEX IF EXISTS i".to_owned(),
-        8..10 => format!("BEGIN; {}; ROLLBACK", fill(100)),
+        8 => "VACUUM".to_owned(),
+        9 => format!("BEGIN; {}; ROLLBACK", fill(100)),
         10..20 => format!("DELETE FROM t WHERE id % 3 = {}", number % 3),
         20..35 => format!(
             "UPDATE t SET x = '{number}' || x WHERE id % 7 = {}",

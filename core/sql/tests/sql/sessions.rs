@@ -32,11 +32,14 @@ fn a_client_reaches_nothing_but_its_tables() {
         "PRAGMA hard_heap_limit = 1",
         "PRAGMA temp_store_directory = '/'",
         "UPDATE sqlite_schema SET sql = ''",
-        "CREATE TEMP TABLE kept (x)",
-        "CREATE TABLE temp.kept (x)",
+        "CREATE TEMP TABLE _quorate_transactions (x)",
+        "CREATE TEMP TRIGGER g AFTER INSERT ON _quorate_transactions BEGIN SELECT 1; END",
+        "VACUUM main INTO 'copy.db'",
         "DELETE FROM _QUORATE_transactions",
         "DROP TABLE _quorate_transactions",
     ];
+    // It is the only statement that may attach a database.
+    run(&mut session, "VACUUM").unwrap();
     for sql in refused {
         assert!(run(&mut session, sql).is_err(), "{sql}");
     }
@@ -154,4 +157,67 @@ fn a_script_is_cut_only_between_statements() {
         Intent::BeginReadOnly
     );
     assert_eq!(script::intent("BEGIN"), Intent::Write);
+}
+
+#[test]
+fn temporary_tables_change_no_page_and_stay_small() {
+    let mut session = session(Limits::default(), Mode::Write);
+    let script = "CREATE TEMP TABLE kept (x);
+        CREATE TEMP TRIGGER g AFTER INSERT ON kept WHEN new.x = 1 BEGIN INSERT INTO kept VALUES (2); END;
+        INSERT INTO kept VALUES (1); SELECT sum(x) FROM kept";
+    assert_eq!(run(&mut session, script).unwrap(), "3");
+    assert_eq!(session.end(), Ok(None));
+
+    let mut session = self::session(Limits::default(), Mode::Write);
+    run(
+        &mut session,
+        &format!("CREATE TEMP TABLE t (x); {}", fill(1000)),
+    )
+    .unwrap();
+    assert!(session.end().unwrap_err().message.contains("temporary"));
+}
+
+#[test]
+fn a_session_serves_another_client_only_if_it_is_as_good_as_new() {
+    let after = |sql| {
+        let mut session = session(Limits::default(), Mode::Write);
+        run(&mut session, sql).unwrap();
+        session.recycled()
+    };
+    for sql in [
+        "BEGIN",
+        "PRAGMA foreign_keys = OFF",
+        "CREATE TEMP VIEW v AS SELECT 1",
+        "CREATE TABLE temp.kept (x)",
+        "CREATE TEMP TRIGGER g AFTER INSERT ON u BEGIN SELECT 1; END",
+    ] {
+        assert!(after(sql).is_none(), "{sql}");
+    }
+    let mut next = after("INSERT INTO u VALUES (1)").unwrap();
+    assert_eq!(run(&mut next, "SELECT last_insert_rowid()").unwrap(), "0");
+}
+
+#[test]
+fn a_session_follows_a_schema_that_another_has_changed() {
+    let replica = Replica::in_memory();
+    replica.commit("CREATE TABLE t (x)");
+    let mut old = replica.session();
+    replica.prepare(&mut old, "SELECT * FROM t").unwrap();
+    replica.commit("ALTER TABLE t ADD y");
+    replica
+        .prepare(&mut old, "INSERT INTO t VALUES (1, 2)")
+        .unwrap();
+}
+
+#[test]
+fn an_interrupt_ends_a_statement_that_has_not_begun() {
+    let limits = Limits {
+        steps: u64::MAX,
+        ..Limits::default()
+    };
+    let mut session = session(limits, Mode::Read);
+    session.interrupter().interrupt();
+    let endless =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n";
+    run(&mut session, endless).unwrap_err();
 }

@@ -69,6 +69,7 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    quorate::sql::bound_sessions();
     let cli = match Cli::read() {
         Ok(cli) => cli,
         Err(failure) => return exit::report(Err(failure)),

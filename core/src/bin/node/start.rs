@@ -28,6 +28,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How long a node that has left its cluster still answers commands.
 const FAREWELL: Duration = Duration::from_millis(300);
+/// How long a stopped node waits for blocking jobs. Some functions of SQL cannot be interrupted.
+const LAST_JOBS: Duration = Duration::from_secs(5);
 /// The number of threads for blocking work: as many for the node as for its clients, and as many
 /// for SQL. They start on demand and end when idle. Each database has a thread of its own besides.
 const BLOCKING_THREADS: usize = 3 * CLIENT_SCANS;
@@ -230,7 +232,7 @@ where
     let is_read_by_people = config.log.format == LogFormat::Text;
     log::begin(config.log);
     let connections = &mut config.node.max_client_connections;
-    *connections = fd_limit::room_for(*connections);
+    *connections = fd_limit::room_for(*connections, config.node.sql.listen.is_some());
     let mut runtime = match worker_threads() {
         // Everything runs on the main thread, so no other thread must be woken.
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -242,10 +244,11 @@ where
     };
     let runtime = runtime
         .max_blocking_threads(BLOCKING_THREADS)
+        .thread_stack_size(quorate::sql::THREAD_STACK_BYTES)
         .enable_all()
         .build()
         .context(Exit::Failed, "starting the runtime")?;
-    runtime.block_on(async {
+    let outcome = runtime.block_on(async {
         let stop = StopSignals::listen()?;
         let insecure = config.insecure_client;
         let (name, data_dir) = (config.node.name.clone(), config.node.data_dir.clone());
@@ -305,7 +308,9 @@ where
         }
         tracing::info!("stopped");
         failed.map_or(Ok(()), |error| Err(refusal(&error)))
-    })
+    });
+    runtime.shutdown_timeout(LAST_JOBS);
+    outcome
 }
 
 /// The signals that stop a node.

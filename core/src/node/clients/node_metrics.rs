@@ -12,10 +12,12 @@ use crate::metrics::{Exposition, Kind};
 use crate::node::context::NodeContext;
 use crate::node::members::admission::Admission;
 use crate::node::members::status_board::StatusBoard;
+use crate::node::sql::SqlService;
 use crate::proto::admin::AvailabilityCode;
 use crate::raft::proposer::Proposer;
 use crate::raft::types::LogId;
 use crate::runtime;
+use crate::sql;
 use crate::state::{self, Reader, StateError};
 use crate::storage::file_names::LOG_HEAD;
 
@@ -26,6 +28,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) admission: Arc<Admission>,
     /// The data of the status page.
     pub(crate) overview: Arc<Overview>,
+    pub(crate) sql: Arc<SqlService>,
 }
 
 impl NodeMetrics {
@@ -35,6 +38,7 @@ impl NodeMetrics {
         self.write_disks(page);
         self.write_peers(page);
         self.write_own(page);
+        self.sql.write_metrics(page);
         self.write_state(page).await;
         write_cluster(page, self.status.latest().as_deref());
         runtime::blocking(|| {
@@ -161,16 +165,27 @@ impl NodeMetrics {
         let read = runtime::blocking(move || {
             readers.with(|reader: &Reader| {
                 let compacted = reader.revisions()?.compacted;
-                Ok::<_, StateError>((compacted, reader.live_keys()?, reader.leases()?.len()))
+                let (keys, leases) = (reader.live_keys()?, reader.leases()?.len());
+                let databases = sql::store::databases(reader.connection())?;
+                Ok::<_, StateError>((compacted, keys, leases, databases))
             })
         });
-        let Ok((compacted, keys, leases)) = read.await else {
+        let Ok((compacted, keys, leases, databases)) = read.await else {
             return;
         };
         let name = "etcd_debugging_mvcc_compact_revision";
         page.gauge(name, "The revision of the last compaction.", compacted.0);
         page.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", keys);
         page.gauge("quorate_leases", "Leases that exist.", leases);
+        page.gauge(
+            "quorate_sql_databases",
+            "SQL databases that exist.",
+            databases.len(),
+        );
+        let pages = databases.iter().map(|it| u64::from(it.pages)).max();
+        let bytes = pages.unwrap_or_default() * sql::PAGE_BYTES as u64;
+        let help = "Size of the largest SQL database.";
+        page.gauge("quorate_sql_largest_database_bytes", help, bytes);
         let now = runtime::wall().millis();
         let tokens = self.admission.tokens().unwrap_or_default();
         let is_valid =

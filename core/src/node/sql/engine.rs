@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-
+use crate::metrics::Counter;
 use crate::proto::store::{SqlChange, SqlCommand, command::Body, sql_command::Action};
 use crate::raft::proposer::ProposeError;
 use crate::raft::replica::Replica;
@@ -11,8 +10,9 @@ use crate::runtime;
 use crate::sql::{Limits, SqlError};
 use crate::state::reader_pool::Readers;
 use crate::state::{Rejection, Response, SqlView};
+use crate::transport::{Holder, Pool};
 
-/// The most statements that run at once on a node.
+/// The pool of statements that run at once on a node. One database gets half of it.
 const STATEMENTS: usize = 4;
 
 /// The code of the only error after which a transaction may have committed.
@@ -22,7 +22,9 @@ pub(super) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 pub(super) struct Engine {
     pub(super) replica: Arc<Replica>,
     pub(super) limits: Limits,
-    slots: Arc<Semaphore>,
+    /// The transactions with changes that this node has committed.
+    pub(super) commits: Counter,
+    slots: Pool,
 }
 
 impl Engine {
@@ -30,7 +32,8 @@ impl Engine {
         Self {
             replica,
             limits,
-            slots: Arc::new(Semaphore::new(STATEMENTS)),
+            commits: Counter::default(),
+            slots: Pool::new(STATEMENTS, 0),
         }
     }
 
@@ -63,13 +66,14 @@ impl Engine {
             .ok_or_else(|| SqlError::fatal("REFUSED", "the database was dropped"))
     }
 
-    /// Runs a job of SQLite on a thread for blocking jobs. The job keeps its slot until it ends,
-    /// also when its client is gone.
+    /// Runs a job for the database `name` on a thread for blocking jobs. The job keeps its slot
+    /// until it ends, also when its client is gone.
     pub(super) async fn run<T: Send + 'static>(
         &self,
+        name: &str,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let slot = Arc::clone(&self.slots).acquire_owned().await;
+        let slot = self.slots.turn(&Holder::User(name.into())).await;
         runtime::blocking(move || {
             let _slot = slot;
             job()

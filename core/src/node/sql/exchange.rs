@@ -14,7 +14,7 @@ use super::writer::{Base, Ticket};
 use crate::runtime::{self, Instant};
 use crate::sql::hrana::{self, Batch, BatchResult, Request, Response, Rows, Source, Statement};
 use crate::sql::script::{self, Intent};
-use crate::sql::{Layer, Mode, Pages, Session, SqlError};
+use crate::sql::{Interrupter, Layer, Mode, Pages, Session, SqlError};
 use crate::state::SqlView;
 
 /// The most bytes of a response.
@@ -171,13 +171,16 @@ impl<'a> Exchange<'a> {
 
     async fn sequence(&mut self, source: &Source) -> Result<(), SqlError> {
         let text = self.text(source)?;
-        let (mut statements, rest) = script::split(&text);
-        if !rest.is_empty() {
-            statements.push(rest);
+        if runtime::now() >= self.deadline {
+            return Err(too_long());
         }
-        for sql in statements {
+        // A request can name a long stored text thousands of times.
+        let (name, whole) = (&self.stream.writer.name, Arc::clone(&text));
+        let places = self.engine.run(name, move || script::places(&whole)).await;
+        for place in places {
             let mut statement = Statement::default();
-            (statement.source.sql, statement.want_rows) = (Some(sql.to_owned()), Some(false));
+            statement.source.sql = Some(text[place].to_owned());
+            statement.want_rows = Some(false);
             self.execute(statement).await?;
         }
         Ok(())
@@ -258,7 +261,9 @@ impl<'a> Exchange<'a> {
         if self.stream.session.is_none() {
             // The schema is read before the turn is taken, so that no writer waits for that.
             let base: Arc<dyn Pages> = self.seen.clone();
-            let opened = self.engine.run(move || Session::open(base, limits));
+            let opened = self
+                .engine
+                .run(&writer.name, move || Session::open(base, limits));
             self.stream.session = Some(opened.await.map_err(SqlError::into_fatal)?);
         }
         let (turn, (pages, ticket)): (_, Base) = match mode {
@@ -347,16 +352,20 @@ impl<'a> Exchange<'a> {
         job: impl FnOnce(&mut Session, &mut usize) -> Result<T, SqlError> + Send + 'static,
     ) -> Result<T, SqlError> {
         let open = self.stream.transaction.as_ref();
-        if runtime::now() >= open.map_or(self.deadline, |open| open.deadline.min(self.deadline)) {
+        let deadline = open.map_or(self.deadline, |open| open.deadline.min(self.deadline));
+        if runtime::now() >= deadline {
             return Err(too_long());
         }
         let mut session = self.stream.session.take().ok_or_else(not_committed)?;
         let mut room = self.room;
-        let ran = self.engine.run(move || {
+        let mut running = Running(Some(session.interrupter()));
+        let ran = self.engine.run(&self.stream.writer.name, move || {
             let result = job(&mut session, &mut room);
             (session, room, result)
         });
-        let (session, room, result) = ran.await;
+        let ran = runtime::timeout(deadline.since(runtime::now()), ran).await;
+        let (session, room, result) = ran.map_err(|_| too_long())?;
+        running.0.take();
         (self.stream.session, self.room) = (Some(session), room);
         result.map_err(SqlError::into_fatal)
     }
@@ -373,7 +382,17 @@ impl<'a> Exchange<'a> {
         turn.commit(layer)?.outcome().await?;
         self.stream.transaction_id = None;
         self.commits += 1;
+        self.engine.commits.increment();
         Ok(())
+    }
+}
+
+/// Interrupts a statement when nobody waits for it any more.
+struct Running(Option<Interrupter>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Interrupter::interrupt);
     }
 }
 

@@ -1,55 +1,89 @@
 //! The SQL port. It serves libSQL's protocol over HTTP, and no path of the other ports.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
+use sha2::{Digest as _, Sha256};
 
 use super::service::{REQUEST_BYTES, SqlService, overloaded, refusal, unauthorized};
+use super::streams::continues_transaction;
 use crate::etcd::AllowedHosts;
 use crate::proto::admin::sql_request::Caller;
 use crate::proto::admin::{SqlReply, SqlRequest};
 use crate::runtime::{self, BoxFuture};
 use crate::sql::SqlError;
 use crate::transport::{
-    Body, Connection, Handler, Permit, Pool, Request, RequestBody, Response, hold_until_sent,
+    Body, Connection, Handler, Holder, Permit, Pool, Request, RequestBody, Response,
+    hold_until_sent,
 };
 
 /// The header that names a transaction.
 const TRANSACTION_ID: &str = "quorate-transaction-id";
 /// The time in which a request's body has to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The memory of all requests in progress.
-const POOL_BYTES: usize = 32 << 20;
-/// Each request counts this much besides its body. So there are fewer requests than the leader
-/// takes calls from one member, and SQL never takes the place of a call of Raft.
-const CALL_BYTES: usize = 160 << 10;
+/// These bytes of each body do not count, so that there is always room for a `COMMIT`.
+const FREE_BYTES: usize = 1 << 10;
+/// The pools of requests in progress; further ones wait. Together they are fewer than the leader
+/// takes from one member, so SQL never takes the place of a call of Raft.
+const CALLS: usize = 160;
+const STRANGER_CALLS: usize = 16;
+const TRANSACTION_CALLS: usize = 40;
+/// The pools of memory for bodies.
+const BODY_BYTES: usize = 8 * REQUEST_BYTES;
+const STRANGER_BODY_BYTES: usize = 4 * REQUEST_BYTES;
 
 /// Serves the clients of SQL.
+///
+/// Only the leader can tell whether a token is valid. So a new token counts as a stranger's,
+/// and takes nothing from the pools of the tokens that the leader has accepted before.
 pub(crate) struct SqlListener {
     service: Arc<SqlService>,
     hosts: AllowedHosts,
-    /// Shared by address, because only the leader can tell whether a token is valid.
-    memory: Pool,
+    /// For each database, the hash of the token that was accepted last.
+    accepted: Mutex<BTreeMap<Holder, [u8; 32]>>,
+    /// Shared by database.
+    clients: Pools,
+    /// Shared by address.
+    strangers: Pools,
+    /// For requests that continue a transaction. All other calls may be waiting for its turn.
+    transaction_calls: Pool,
+}
+
+struct Pools {
+    bodies: Pool,
+    calls: Pool,
 }
 
 impl SqlListener {
     pub(crate) fn new(service: Arc<SqlService>, hosts: AllowedHosts) -> Self {
+        let pools = |bytes, calls| Pools {
+            bodies: Pool::new(bytes, 0),
+            calls: Pool::new(calls, 0),
+        };
         Self {
             service,
             hosts,
-            memory: Pool::new(POOL_BYTES, 0),
+            accepted: Mutex::default(),
+            clients: pools(BODY_BYTES, CALLS),
+            strangers: pools(STRANGER_BODY_BYTES, STRANGER_CALLS),
+            transaction_calls: Pool::new(TRANSACTION_CALLS, 0),
         }
+    }
+
+    fn accepted(&self) -> MutexGuard<'_, BTreeMap<Holder, [u8; 32]>> {
+        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn serve(
         &self,
         connection: &Connection,
         request: Request,
-        permit: &mut Permit,
+        slot: &mut Option<Permit>,
     ) -> Result<SqlReply, SqlError> {
         let (head, body) = request.into_parts();
         let stale = head.uri.path().strip_prefix("/stale");
@@ -78,10 +112,24 @@ impl SqlListener {
             .get(TRANSACTION_ID)
             .map_or(Ok(""), HeaderValue::to_str);
         let id = id.map_err(|_| SqlError::fatal("BAD_REQUEST", "a transaction id is in ASCII"))?;
-        permit.grow(CALL_BYTES).map_err(|_| overloaded())?;
-        let body = runtime::timeout(BODY_TIMEOUT, receive(body, permit)).await;
+        let database = Holder::User(token.split('.').next().unwrap_or_default().into());
+        let hash: [u8; 32] = Sha256::digest(token).into();
+        let is_known = self.accepted().get(&database) == Some(&hash);
+        let (pools, holder) = match is_known {
+            true => (&self.clients, &database),
+            false => (&self.strangers, &connection.address),
+        };
+        let mut memory = pools.bodies.empty_permit(holder);
+        let body = runtime::timeout(BODY_TIMEOUT, receive(body, &mut memory)).await;
         let body =
             body.map_err(|_| SqlError::fatal("BAD_REQUEST", "the body did not arrive"))??;
+        let calls = match is_known && continues_transaction(&body) {
+            true => &self.transaction_calls,
+            false => &pools.calls,
+        };
+        let longest = self.service.limits().transaction_time;
+        let granted = runtime::timeout(longest, calls.turn(holder)).await;
+        *slot = Some(granted.map_err(|_| overloaded())?);
         let request = SqlRequest {
             caller: Some(Caller::Token(token.to_owned())),
             body,
@@ -90,7 +138,10 @@ impl SqlListener {
         };
         let reply = self.service.route(request).await;
         if reply.status == 200 {
-            connection.belongs_to(&connection.address);
+            connection.belongs_to(&database);
+            self.accepted().insert(database, hash);
+        } else if reply.status == 401 && is_known {
+            self.accepted().remove(&database);
         }
         Ok(reply)
     }
@@ -107,7 +158,8 @@ async fn receive(mut body: RequestBody, permit: &mut Permit) -> Result<Bytes, Sq
                 "a request has 2 MiB at most",
             ));
         }
-        permit.grow(data.len()).map_err(|_| overloaded())?;
+        let counted = (bytes.len() + data.len()).saturating_sub(FREE_BYTES.max(bytes.len()));
+        permit.grow(counted).map_err(|_| overloaded())?;
         bytes.extend_from_slice(&data);
     }
     Ok(bytes.into())
@@ -123,8 +175,8 @@ impl Handler for SqlListener {
             return Box::pin(std::future::ready(refused));
         }
         Box::pin(async move {
-            let mut permit = self.memory.empty_permit(&connection.address);
-            let reply = self.serve(&connection, request, &mut permit).await;
+            let mut slot = None;
+            let reply = self.serve(&connection, request, &mut slot).await;
             let reply = reply.unwrap_or_else(|error| refusal(&error));
             let status = u16::try_from(reply.status).ok();
             let status = status.and_then(|status| StatusCode::from_u16(status).ok());
@@ -132,7 +184,9 @@ impl Handler for SqlListener {
             *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);
             let json = HeaderValue::from_static("application/json");
             response.headers_mut().insert(CONTENT_TYPE, json);
-            hold_until_sent(&mut response, permit);
+            if let Some(slot) = slot {
+                hold_until_sent(&mut response, slot);
+            }
             response
         })
     }

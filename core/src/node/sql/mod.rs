@@ -21,4 +21,4 @@ mod streams;
 mod writer;
 
 pub(super) use listener::SqlListener;
-pub(super) use service::SqlService;
+pub(crate) use service::SqlService;

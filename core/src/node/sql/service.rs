@@ -16,6 +16,7 @@ use super::exchange::{Exchange, LONGEST_ID, RESPONSE_BYTES};
 use super::operator;
 use super::streams::{Stream, Streams};
 use super::writer::Writer;
+use crate::metrics::{Counter, Exposition};
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::sql_request::Caller;
@@ -23,8 +24,8 @@ use crate::proto::admin::{Done, ManageSqlRequest, SqlReply, SqlRequest};
 use crate::proto::store::SqlDatabase;
 use crate::raft::peers::with_timeout;
 use crate::runtime;
-use crate::sql::SqlError;
 use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
+use crate::sql::{Limits, SqlError};
 use crate::state::SqlView;
 use crate::transport::{Holder, Pool, was_not_sent};
 
@@ -44,6 +45,9 @@ pub(crate) struct SqlService {
     slots: Pool,
     /// By the id of the database. A writer lives as long as its streams and its groups.
     writers: Mutex<BTreeMap<u64, Weak<Writer>>>,
+    requests: Counter,
+    /// Requests that failed as a whole.
+    failures: Counter,
 }
 
 /// The response for an error of a whole request.
@@ -87,7 +91,29 @@ impl SqlService {
             streams: Arc::default(),
             slots: Pool::new(STREAMS, STREAMS_PER_DATABASE),
             writers: Mutex::default(),
+            requests: Counter::default(),
+            failures: Counter::default(),
         }
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        self.engine.limits
+    }
+
+    /// Writes the metrics of what this node has served itself.
+    pub(crate) fn write_metrics(&self, page: &mut Exposition) {
+        let help = "Requests for SQL databases that this node has served.";
+        page.counter("quorate_sql_requests_total", help, self.requests.get());
+        let help = "Those of them that failed as a whole.";
+        page.counter(
+            "quorate_sql_requests_failed_total",
+            help,
+            self.failures.get(),
+        );
+        let help = "SQL transactions with changes that this node has committed.";
+        page.counter("quorate_sql_commits_total", help, self.engine.commits.get());
+        let help = "Open streams of SQL clients, and closed ones that wait for reuse.";
+        page.gauge("quorate_sql_streams", help, self.slots.used());
     }
 
     /// Carries out a command of an operator. It goes on when the operator's call is dropped, so
@@ -133,9 +159,13 @@ impl SqlService {
 
     /// Serves a request on this node.
     pub(crate) async fn serve(&self, request: SqlRequest) -> SqlReply {
+        self.requests.increment();
         match Box::pin(self.respond(request)).await {
             Ok(body) => SqlReply { status: 200, body },
-            Err(error) => refusal(&error),
+            Err(error) => {
+                self.failures.increment();
+                refusal(&error)
+            }
         }
     }
 
@@ -151,12 +181,14 @@ impl SqlService {
             self.engine.catch_up().await?;
         }
         let view = self.authorize(request.caller.as_ref()).await?;
-        let body = request.body.clone();
-        let call = self.sized(body.len(), move || serde_json::from_slice::<Call>(&body));
+        let (name, body) = (view.database().name.clone(), request.body.clone());
+        let call = self.sized(&name, body.len(), move || {
+            serde_json::from_slice::<Call>(&body)
+        });
         let call = call
             .await
             .map_err(|error| SqlError::fatal("BAD_REQUEST", error))?;
-        let mut stream = match &call.baton {
+        let mut stream = match call.baton {
             Some(baton) => self.streams.take(baton, view.database().id)?,
             None => self.open(view.database(), request.stale)?,
         };
@@ -183,9 +215,14 @@ impl SqlService {
             Some(Caller::Database(_)) => self.engine.limits.transaction_time,
             _ => self.engine.limits.idle,
         };
-        let baton = (!is_closed).then(|| self.streams.park(stream, idle));
+        let baton = if is_closed {
+            self.streams.recycle(stream);
+            None
+        } else {
+            Some(self.streams.park(stream, idle))
+        };
         Ok(self
-            .sized(bytes, move || encode(baton, outcomes, is_cursor))
+            .sized(&name, bytes, move || encode(baton, outcomes, is_cursor))
             .await)
     }
 
@@ -205,6 +242,9 @@ impl SqlService {
     }
 
     fn open(&self, database: &SqlDatabase, is_stale: bool) -> Result<Stream, SqlError> {
+        if let Some(spare) = self.streams.take_spare(database.id) {
+            return Ok(Stream { is_stale, ..spare });
+        }
         let slot = self
             .slots
             .take(&Holder::User(database.name.as_str().into()), 1);
@@ -228,12 +268,13 @@ impl SqlService {
     /// Runs a job whose time follows `bytes`: here if it is brief, and otherwise on another thread.
     async fn sized<T: Send + 'static>(
         &self,
+        name: &str,
         bytes: usize,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         match bytes {
             ..=BRIEF_BYTES => job(),
-            _ => self.engine.run(job).await,
+            _ => self.engine.run(name, job).await,
         }
     }
 }

@@ -23,12 +23,15 @@ use crate::state::SqlView;
 /// No transaction begins while the waiting group has more bytes of pages than this.
 const GROUP_BYTES: u64 = 1 << 20;
 
+/// Up to this many bytes of pages are compared on the thread that runs the node.
+const BRIEF_BYTES: u64 = 32 << 10;
+
 type Outcome = Option<Result<(), SqlError>>;
 
 /// The writers of one database on this node.
 pub(super) struct Writer {
     engine: Arc<Engine>,
-    name: String,
+    pub(super) name: String,
     pub(super) database_id: u64,
     /// It is fair: writers get it in the order of their arrival.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -218,9 +221,14 @@ impl Writer {
         id: u64,
         layer: Arc<Layer>,
     ) -> Result<(), SqlError> {
-        let parts = runtime::blocking(move || patch::parts(view.database(), &*view, &layer, id));
+        let is_brief = layer.bytes() <= BRIEF_BYTES;
+        let compare = move || patch::parts(view.database(), &*view, &layer, id);
+        let parts = match is_brief {
+            true => compare(),
+            false => runtime::blocking(compare).await,
+        };
         // One part at a time, so that SQL takes little of the room for proposals.
-        for part in parts.await? {
+        for part in parts? {
             self.engine.propose_part(&self.name, part).await?;
         }
         Ok(())

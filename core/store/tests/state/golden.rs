@@ -498,6 +498,9 @@ fn encoded() -> String {
     {
         line(&format!("peer.{name}"), bytes);
     }
+    for (name, bytes) in super::sql::messages() {
+        line(&format!("Sql.{name}"), bytes);
+    }
     lines
 }
 

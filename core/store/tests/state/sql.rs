@@ -3,17 +3,87 @@
 use std::io::Cursor;
 use std::sync::Arc;
 
+use prost::Message as _;
 use quorate_base::ids::Revision;
 use quorate_base::proto::store::command::Body;
+use quorate_base::proto::store::snapshot_chunk::Content;
 use quorate_base::proto::store::sql_command::Action;
-use quorate_base::proto::store::{SqlCommand, SqlCreate};
+use quorate_base::proto::store::{
+    SnapshotChunk, SqlChange, SqlCommand, SqlCreate, SqlDatabase, SqlNothing, SqlPage, SqlPatch,
+    SqlPiece, SqlStaged,
+};
 use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::{Limits, Mode, Session, patch};
 use quorate_store::etcd_file::{Export, Import, Sealing};
 use quorate_store::state::reader_pool::Readers;
-use quorate_store::state::{Response, SqlView, SystemResponse};
+use quorate_store::state::{Response, SqlView, SystemResponse, command};
 
 use super::driver::{Driver, log_id, put};
+
+/// The messages about SQL, with every field set. `golden.rs` pins their bytes.
+pub(super) fn messages() -> Vec<(&'static str, Vec<u8>)> {
+    let hash = || b"h".to_vec().into();
+    let change = SqlChange {
+        database_id: 1,
+        base: 2,
+        id: 3,
+        part: 4,
+        more: true,
+        pages: 5,
+        patches: vec![SqlPatch {
+            page: 6,
+            ranges: b"r".to_vec().into(),
+            checksum: 7,
+        }],
+    };
+    let actions = [
+        (
+            "Create",
+            Action::Create(SqlCreate {
+                id: 1,
+                token_hash: hash(),
+            }),
+        ),
+        ("Remove", Action::Remove(SqlNothing {})),
+        ("Change", Action::Change(change)),
+        ("TokenHash", Action::TokenHash(hash())),
+        ("Sweep", Action::Sweep(SqlNothing {})),
+    ];
+    let piece = SqlPiece {
+        databases: vec![SqlDatabase {
+            name: "d".into(),
+            id: 1,
+            token_hash: hash(),
+            version: 2,
+            change_id: 3,
+            pages: 4,
+            staged: Some(SqlStaged {
+                id: 5,
+                term: 6,
+                parts: 7,
+                last_page: 8,
+            }),
+        }],
+        pages: vec![SqlPage {
+            database_id: 1,
+            page: 2,
+            since: 3,
+            body: b"b".to_vec().into(),
+        }],
+    };
+    let chunk = SnapshotChunk {
+        sequence: 1,
+        content: Some(Content::Sql(piece)),
+    };
+    let commands = actions.into_iter().map(|(name, action)| {
+        let (database, action) = ("d".to_owned(), Some(action));
+        (
+            name,
+            command(Body::Sql(SqlCommand { database, action })).encode_to_vec(),
+        )
+    });
+    commands.chain([("Piece", chunk.encode_to_vec())]).collect()
+}
 
 fn apply(driver: &mut Driver, action: Action) {
     let response = driver.apply(Body::Sql(SqlCommand {

@@ -7,6 +7,7 @@ pub(crate) mod settings;
 mod shell;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate::proto::admin::{ManageSqlRequest, SqlTask};
@@ -15,6 +16,9 @@ use crate::admin::client::call;
 use crate::admin::commands::Target;
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
+
+/// How long a command waits. The time of a transfer follows the size of its database.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 /// `quorate sql`
 #[derive(Debug, Subcommand)]
@@ -80,6 +84,8 @@ fn absolute(file: &Path) -> Result<String, Failure> {
 }
 
 fn manage(target: &Target, request: ManageSqlRequest) -> Result<(), Failure> {
+    let mut request = tonic::Request::new(request);
+    request.set_timeout(RESPONSE_LIMIT);
     let done = call(&target.data_dir, async |mut node| {
         Ok(node.manage_sql(request).await?.into_inner())
     })?;

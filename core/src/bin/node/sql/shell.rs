@@ -7,6 +7,8 @@ use quorate::proto::admin::SqlRequest;
 use quorate::proto::admin::sql_request::Caller;
 use quorate::sql::hrana::Rows;
 use quorate::sql::script;
+use rustyline::DefaultEditor;
+use rustyline::error::ReadlineError;
 use serde_json::{Value, json};
 
 use super::Database;
@@ -46,7 +48,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let outcome = match &arguments.statement {
         Some(text) => shell.run_to_end(text),
-        None => shell.read_input(),
+        None if io::stdin().is_terminal() => shell.converse(),
+        None => shell.read_script(),
     };
     let is_open = shell.in_transaction;
     if !shell.baton.is_null() {
@@ -63,36 +66,56 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 impl Shell<'_> {
-    fn read_input(&mut self) -> Result<(), Failure> {
-        let is_person = io::stdin().is_terminal();
+    /// Reads from a terminal, with line editing and a history in memory.
+    fn converse(&mut self) -> Result<(), Failure> {
+        let mut editor = DefaultEditor::new().context(Exit::Failed, "opening the terminal")?;
         let mut text = String::new();
         loop {
-            if is_person {
-                eprint!("{}> ", if text.trim().is_empty() { "sql" } else { "..." });
+            let prompt = match script::split(&text) {
+                (_, "") => "sql> ",
+                _ => "...> ",
+            };
+            let line = match editor.readline(prompt) {
+                Err(ReadlineError::Eof) => return self.run_to_end(&text),
+                Err(ReadlineError::Interrupted) => {
+                    text.clear();
+                    continue;
+                }
+                read => read.context(Exit::Failed, "reading the terminal")?,
+            };
+            // A history in memory cannot fail.
+            let _ = editor.add_history_entry(&line);
+            text.extend([line.as_str(), "\n"]);
+            if let Err(failure) = self.run_complete(&mut text) {
+                eprintln!("error: {failure}");
             }
-            let read = io::stdin().read_line(&mut text);
-            if read.context(Exit::Failed, "reading standard input")? == 0 {
-                return self.run_to_end(&text);
-            }
-            let (statements, _) = script::split(&text);
-            // Comments behind the last statement stay too, because their end may not have come.
-            let end = |last: &&str| last.as_ptr().addr() - text.as_ptr().addr() + last.len();
-            let ended = statements.last().map_or(0, end);
-            match statements.into_iter().try_for_each(|sql| self.execute(sql)) {
-                Err(failure) if is_person => eprintln!("error: {failure}"),
-                outcome => outcome?,
-            }
-            text.drain(..ended);
         }
     }
 
+    fn read_script(&mut self) -> Result<(), Failure> {
+        let mut text = String::new();
+        for line in io::stdin().lines() {
+            let line = line.context(Exit::Failed, "reading standard input")?;
+            text.extend([line.as_str(), "\n"]);
+            self.run_complete(&mut text)?;
+        }
+        self.run_to_end(&text)
+    }
+
+    /// Runs the statements that a semicolon ends, and takes them out of `text`.
+    fn run_complete(&mut self, text: &mut String) -> Result<(), Failure> {
+        let (statements, _) = script::split(text);
+        // Comments behind the last statement stay too, because their end may not have come.
+        let end = |last: &&str| last.as_ptr().addr() - text.as_ptr().addr() + last.len();
+        let ended = statements.last().map_or(0, end);
+        let outcome = statements.into_iter().try_for_each(|sql| self.execute(sql));
+        text.drain(..ended);
+        outcome
+    }
+
     fn run_to_end(&mut self, text: &str) -> Result<(), Failure> {
-        let (statements, rest) = script::split(text);
-        let mut all = statements
-            .into_iter()
-            .chain([rest])
-            .filter(|sql| !sql.is_empty());
-        all.try_for_each(|sql| self.execute(sql))
+        let mut places = script::places(text).into_iter();
+        places.try_for_each(|place| self.execute(&text[place]))
     }
 
     fn execute(&mut self, sql: &str) -> Result<(), Failure> {
