@@ -391,6 +391,19 @@ fn watcher_gets_exactly_its_events_and_ends_only_for_a_true_reason() {
 }
 
 #[test]
+fn watcher_at_a_spare_is_bounded_by_the_opening_of_its_stream() {
+    let mut own = Story::twice_written().watch(Watcher::default(), 2, &[], None);
+    let mut forwarded = own.clone();
+    forwarded.recording.conditions.members.clear();
+    forwarded.clone().fails("the node goes back");
+    let after_opening = own.recording.calls[2].began + 1;
+    own.recording.calls[1].ended = after_opening;
+    forwarded.recording.calls[1].ended = after_opening;
+    own.fails("the node goes back");
+    forwarded.passes();
+}
+
+#[test]
 fn previous_value_comes_unless_it_is_compacted() {
     let [old, new] = versions();
     let watcher = Watcher {

@@ -173,7 +173,9 @@ impl<'a> Stream<'a> {
         }
         self.accepted.get_or_insert(at);
         if watcher.start == 0 {
-            judge.is_recent(call, header, asked)?;
+            // A spare tells a member how far it has come only when it opens the stream.
+            let is_own = process(judge.conditions, call, header).is_some();
+            judge.is_recent(call, header, if is_own { asked } else { call.began })?;
         }
         let active = Active {
             watcher,
