@@ -1,6 +1,7 @@
 //! The half of a plan with the API server, the controllers and the scheduler.
 
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -8,10 +9,13 @@ use super::context::api_server;
 use super::decide::Fact;
 use super::host::{API_NAME, Program, Request};
 use super::plan::{ADMIN_CONFIG, Draft, REMOTE_CONFIG};
-use super::purpose::{ADMINS, DNS_USER, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
+use super::purpose::{ADMINS, DNS, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
 use crate::ids::NodeId;
 use crate::runtime::planted;
 use crate::tls::pem;
+
+/// After a removal the API servers restart one after the other, this long apart.
+const TURN: Duration = Duration::from_secs(20);
 
 /// Adds the three programs and the operator's files. `None` while a key is missing.
 pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
@@ -65,7 +69,10 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         format!("--client-ca-file={authority}"),
         format!("--authorization-config={authorization}"),
         format!("--authorization-policy-file={policy}"),
-        "--enable-admission-plugins=NodeRestriction".to_owned(),
+        // A Service with the members' addresses as `externalIPs` would cut the links of Raft.
+        "--enable-admission-plugins=NodeRestriction,DenyServiceExternalIPs".to_owned(),
+        // Without it, open watches keep a server from ending.
+        "--shutdown-watch-termination-grace-period=1s".to_owned(),
         "--allow-privileged".to_owned(),
         format!("--service-cluster-ip-range={}", me.ranges.services),
         format!("--service-account-issuer=https://{API_NAME}"),
@@ -94,12 +101,19 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
     // The whole of `/livez` fails while the store has no quorum, and a restart would not help.
     let trusted = Some(me.keys.cluster_ca.clone());
     let liveness = Request::get(own, trusted, "/livez?exclude=etcd");
-    draft.launch(
+    let launch = draft.launch(
         Program::ApiServer,
         arguments,
         &[Fact::Store],
         Some(liveness),
     );
+    let removals = me.view.tombstones.values().map(|it| it.removed_index);
+    launch.last_removal = removals.max().unwrap_or(0);
+    let servers = me.seats.iter().filter(|seat| seat.api_minor != 0);
+    launch.turn = servers
+        .take_while(|it| it.node != me.seat.node)
+        .map(|_| TURN)
+        .sum();
     Some(())
 }
 
@@ -115,6 +129,8 @@ fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         format!("--root-ca-file={}", draft.authority()),
         "--secure-port=0".to_owned(),
         "--use-service-account-credentials".to_owned(),
+        // It creates this directory, by default in `/usr`.
+        format!("--flex-volume-plugin-dir={}", draft.path("flex-volumes")),
     ];
     if me.settings.foreign_network {
         arguments.push("--allocate-node-cidrs".to_owned());
@@ -173,23 +189,15 @@ fn add_authorization(draft: &mut Draft<'_>) -> String {
 
 /// The rights of our own users. They are in a file, because only `system:masters` could create the
 /// first role binding. No change of RBAC locks the operator out.
+///
+/// A rule of this file also allows all subresources. So DNS reads Services as kube-proxy does, by
+/// RBAC: a rule for them would let every worker call `services/proxy`.
 fn policy() -> String {
-    let read = |group: &str, resource: &str| {
-        json!({
-            "user": DNS_USER,
-            "readonly": true,
-            "namespace": "*",
-            "apiGroup": group,
-            "resource": resource,
-        })
-    };
     let rules = [
         json!({"group": ADMINS, "namespace": "*", "apiGroup": "*", "resource": "*"}),
         json!({"group": ADMINS, "nonResourcePath": "*"}),
         json!({"user": KUBELET_CALLER, "namespace": "*", "apiGroup": "", "resource": "nodes"}),
-        read("", "services"),
-        read("", "namespaces"),
-        read("discovery.k8s.io", "endpointslices"),
+        json!({"group": DNS, "readonly": true, "namespace": "*", "resource": "namespaces"}),
     ];
     let mut lines = String::new();
     for rule in rules {

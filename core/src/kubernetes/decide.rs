@@ -52,6 +52,10 @@ pub(super) struct Run {
     pub(super) alive: Option<Instant>,
     /// When it was sent SIGTERM.
     pub(super) terminated: Option<Instant>,
+    /// [`Launch::last_removal`] at its start.
+    pub(super) last_removal: u64,
+    /// When a later removal was first seen.
+    pub(super) outdated: Option<Instant>,
 }
 
 /// What is known of one program.
@@ -99,6 +103,9 @@ pub(super) fn decide(
     if wanted.fingerprint != run.fingerprint {
         return Some(Action::Terminate("its settings or keys have changed"));
     }
+    if run.outdated.is_some_and(|at| now - at >= wanted.turn) {
+        return Some(Action::Terminate("a removed member may have open watches"));
+    }
     let is_silent = match run.alive {
         Some(alive) => now - alive >= LONGEST_SILENCE,
         None => now - run.started >= LONGEST_START,
@@ -120,6 +127,9 @@ pub(super) fn trouble(launch: &Launch, seen: &Seen, facts: &BTreeSet<Fact>) -> O
         (.., Some((_, how))) if seen.ends > 1 => {
             Some(format!("has ended {} times in a row: {how}", seen.ends))
         }
+        (Some(run), ..) if run.outdated.is_some() => {
+            Some("restarts soon, to end the watches of a removed member".to_owned())
+        }
         (Some(run), ..) if run.alive.is_some() || launch.liveness.is_none() => None,
         _ => Some("starts".to_owned()),
     }
@@ -140,6 +150,8 @@ mod tests {
             fingerprint: [1; 32],
             needs: &[Fact::Store],
             liveness: Some(Request::get("127.0.0.1:1".parse().unwrap(), None, "/")),
+            last_removal: 0,
+            turn: Duration::from_secs(20),
         }
     }
 
@@ -179,11 +191,16 @@ mod tests {
             started: at(0),
             alive: None,
             terminated: None,
+            last_removal: 0,
+            outdated: None,
         };
         assert_eq!(step(run, 179), None);
         run.alive = Some(at(10));
         assert_eq!(step(run, 39), None);
         assert!(matches!(step(run, 40), Some(Action::Terminate(_))));
+        run.outdated = Some(at(10));
+        assert_eq!(step(run, 29), None);
+        assert!(matches!(step(run, 30), Some(Action::Terminate(_))));
         run.fingerprint = [2; 32];
         assert!(matches!(step(run, 11), Some(Action::Terminate(_))));
         run.terminated = Some(at(11));

@@ -43,6 +43,7 @@ mod supervisor;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -55,12 +56,13 @@ pub use supervisor::Ending;
 use crate::node::NodeHandle;
 use crate::runtime::{self, BoxFuture, Listener, Task};
 use crate::transport::grpc::Service;
-use context::Context;
+use context::{Context, Seated};
 use service::KubernetesService;
 use supervisor::Supervisor;
 
 /// The Kubernetes of one node. No failure in it ends the node.
 pub struct Kubernetes {
+    context: Arc<Context>,
     tasks: Vec<Task<()>>,
     supervisor: Task<()>,
     end: oneshot::Sender<Ending>,
@@ -82,6 +84,11 @@ impl Kubernetes {
         let shared = || Arc::clone(&context);
         let service: Arc<dyn Service> = Arc::new(KubernetesService::new(shared()));
         context.node.attach_kubernetes(&service);
+        let weak = Arc::downgrade(&context);
+        context.node.show_kubernetes(move || {
+            let context = weak.upgrade();
+            Box::pin(async move { Some(status::gather(&*context?).await.json) })
+        });
         let mut tasks = vec![
             runtime::spawn(provision::run(shared())),
             runtime::spawn(balancer::probe(shared())),
@@ -95,7 +102,24 @@ impl Kubernetes {
             supervisor: runtime::spawn(Supervisor::new(shared()).run(ended)),
             end,
             _service: service,
+            context,
         }
+    }
+
+    /// Waits until the cluster has this node's settings, so that a later start needs no flag.
+    ///
+    /// # Errors
+    /// With the last obstacle, after `timeout`.
+    pub async fn wait_for_seat(&self, timeout: Duration) -> Result<(), String> {
+        let (context, deadline) = (&self.context, runtime::now() + timeout);
+        while Seated::of(&context.view(), context.me()).is_none() {
+            if runtime::now() >= deadline {
+                let obstacle = context.findings().troubles.get("setup").cloned();
+                return Err(obstacle.unwrap_or_else(|| "the cluster does not respond".to_owned()));
+            }
+            runtime::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
     }
 
     /// Stops the programs. Call this before the node stops, because the API server needs it.

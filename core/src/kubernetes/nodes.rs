@@ -167,14 +167,24 @@ async fn delete_former(context: &Context) -> Result<(), String> {
     if read_index.pass().await.is_err() {
         return Err("no quorum responds".to_owned());
     }
+    let mut outcome = Ok(());
     for Object { metadata, .. } in nodes {
         if is_former(&metadata, &context.node.newest_view()) {
-            let path = format!("/api/v1/nodes/{}", metadata.name);
-            let body = json!({"preconditions": {"uid": metadata.uid}}).to_string();
-            call::<IgnoredAny>(context, Purpose::Admin, (Method::DELETE, &path), body).await?;
-            tracing::info!(name = metadata.name, "deleted the Node of a former member");
+            outcome = outcome.and(delete(context, &metadata).await);
         }
     }
+    outcome
+}
+
+async fn delete(context: &Context, node: &Metadata) -> Result<(), String> {
+    let path = format!("/api/v1/nodes/{}", node.name);
+    // A kubelet can give its Node a finalizer. Its pods and their tokens would stay valid then.
+    let freed = json!({"metadata": {"uid": node.uid, "finalizers": null}});
+    let deleted = json!({"preconditions": {"uid": node.uid}});
+    for (method, body) in [(Method::PATCH, freed), (Method::DELETE, deleted)] {
+        call::<IgnoredAny>(context, Purpose::Admin, (method, &path), body.to_string()).await?;
+    }
+    tracing::info!(name = node.name, "deleted the Node of a former member");
     Ok(())
 }
 

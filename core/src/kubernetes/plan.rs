@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -35,15 +36,22 @@ pub(super) struct Launch {
     pub(super) needs: &'static [Fact],
     /// A request that succeeds unless the program hangs.
     pub(super) liveness: Option<Request>,
+    /// The log index of the last removal of a member. A higher one means a restart, because an API
+    /// server checks the rights of a watch only when it begins.
+    pub(super) last_removal: u64,
+    /// How long that restart waits, so that other API servers serve meanwhile.
+    pub(super) turn: Duration,
 }
 
 /// What should be on a machine.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Plan {
     /// The content of each file, by its path below [`Local::directory`].
     pub(super) files: BTreeMap<String, String>,
     pub(super) launches: BTreeMap<Program, Launch>,
     pub(super) network: Option<Network>,
+    /// The generation of the keys that its programs trust.
+    pub(super) generation: u64,
 }
 
 impl Plan {
@@ -62,7 +70,17 @@ impl Plan {
         if let Some(machine) = &local.pods {
             pods::add(&mut draft, machine)?;
         }
+        draft.plan.generation = me.keys.generation;
         Some(draft.plan)
+    }
+
+    /// What stays in force while there is no new plan. No program may go on with replaced keys.
+    pub(super) fn fallback(&self, generation: u64) -> Self {
+        let mut plan = self.clone();
+        if generation != self.generation {
+            plan.launches.retain(|it, _| *it == Program::Containerd);
+        }
+        plan
     }
 }
 
@@ -157,7 +175,7 @@ impl<'a> Draft<'a> {
         arguments: Vec<String>,
         needs: &'static [Fact],
         liveness: Option<Request>,
-    ) {
+    ) -> &mut Launch {
         let mut read = std::mem::take(&mut self.read);
         read.update(arguments.join("\0"));
         let launch = Launch {
@@ -165,7 +183,9 @@ impl<'a> Draft<'a> {
             fingerprint: read.finalize().into(),
             needs,
             liveness,
+            last_removal: 0,
+            turn: Duration::ZERO,
         };
-        self.plan.launches.insert(program, launch);
+        self.plan.launches.entry(program).or_insert(launch)
     }
 }

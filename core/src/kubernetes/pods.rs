@@ -175,7 +175,9 @@ fn add_dns(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
     let balancer = draft.local.balancer();
     let kubeconfig = draft.login(Purpose::Dns, balancer)?;
     let resolver = machine.resolver.as_ref();
-    let forward = resolver.map_or_else(String::new, |file| format!("    forward . {file}\n"));
+    let forward = resolver.map_or_else(String::new, |file| {
+        format!("    forward . {file} {{\n        max_concurrent 1000\n    }}\n")
+    });
     let configuration = format!(
         r#". {{
     bind {DNS_ADDRESS}

@@ -24,6 +24,8 @@ use crate::state::kubernetes::grant;
 use crate::tls::ApiKey;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A failure this soon after the start is normal, because the store has no leader yet.
+const SETTLING: Duration = Duration::from_secs(3);
 /// The secrets that the state names.
 const SECRETS: &str = "pki/secrets";
 
@@ -38,10 +40,15 @@ fn proposed(context: &Context) -> String {
 }
 
 pub(super) async fn run(context: Arc<Context>) {
+    let began = runtime::now();
     loop {
         let before = context.view();
         let outcome = provide(&context).await;
-        context.report("setup", &outcome);
+        if outcome.is_err() && runtime::now() - began < SETTLING {
+            context.note("setup", Some("starts".to_owned()));
+        } else {
+            context.report("setup", &outcome);
+        }
         // A step that has changed the state allows the next one at once.
         if outcome.is_err() || before.kubernetes == context.view().kubernetes {
             runtime::sleep(INTERVAL).await;

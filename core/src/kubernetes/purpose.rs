@@ -15,8 +15,8 @@ use crate::tls::kubernetes::Subject;
 pub(super) const ADMINS: &str = "quorate:admins";
 /// The user of the API server at the kubelets.
 pub(super) const KUBELET_CALLER: &str = "quorate:kube-apiserver";
-/// The user of the DNS servers.
-pub(super) const DNS_USER: &str = "quorate:dns";
+/// The group of the DNS servers.
+pub(super) const DNS: &str = "quorate:dns";
 /// The user of the API server at aggregated API servers.
 pub(super) const FRONT_PROXY: &str = "front-proxy-client";
 
@@ -138,7 +138,7 @@ impl Purpose {
             Self::Admin => client(&format!("admin:{}", member.row.name), Some(ADMINS)),
             Self::Kubelet => client(&node, Some("system:nodes")),
             Self::Proxy => client("system:kube-proxy", None),
-            Self::Dns => client(DNS_USER, None),
+            Self::Dns => client("system:kube-proxy", Some(DNS)),
         })
     }
 }

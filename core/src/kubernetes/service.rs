@@ -178,6 +178,12 @@ impl KubernetesService {
         let view = self.context.node.newest_view();
         let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
         let keys = keys.ok_or_else(|| Status::failed_precondition("Kubernetes has no keys yet"))?;
+        let is_member = |id| view.members.contains_key(&NodeId(id));
+        if view.keys.removed_holders(is_member).next().is_some() {
+            return Err(Status::failed_precondition(
+                "a removed voter has the signing key, and could ask for the new keys with it: run `quorate rotate-ca --now` first",
+            ));
+        }
         let replaced = provision::replace_keys(&self.context, keys.generation + 1).await;
         replaced.map_err(Status::failed_precondition)?;
         Ok(Done {

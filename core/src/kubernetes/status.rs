@@ -16,6 +16,7 @@ use crate::raft::peers::with_timeout;
 use crate::runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
+const LARGEST_REPLY: usize = 64 << 10;
 const MOST_TROUBLES: usize = 12;
 const LONGEST_LINE: usize = 500;
 
@@ -51,7 +52,8 @@ async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, String> {
     if node == context.me() {
         return Ok(own(context));
     }
-    let mut client = context.node.replica().peers().membership(node);
+    let client = context.node.replica().peers().membership(node);
+    let mut client = client.max_decoding_message_size(LARGEST_REPLY);
     let call = client.programs(with_timeout(ProgramsRequest {}, TIMEOUT));
     match runtime::timeout(TIMEOUT, call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
@@ -108,7 +110,7 @@ pub(super) fn summarize(
     )];
     lines.extend(troubles.iter().cloned());
     if keys_exposed {
-        let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-kubernetes-keys`";
+        let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-ca --now` and then `quorate rotate-kubernetes-keys`";
         lines.push(advice.to_owned());
     }
     let json = json!({

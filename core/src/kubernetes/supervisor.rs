@@ -1,7 +1,7 @@
 //! Carries out the plan: writes its files, performs its chores, and starts and stops its programs.
 //!
 //! Without a complete plan the last one stays in force. So programs keep running while a
-//! certificate or a seat cannot be obtained.
+//! certificate or a seat cannot be obtained, unless the cluster's keys were replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,6 +86,9 @@ impl Supervisor {
             && Arc::ptr_eq(old_held, &held)
         {
             return Ok(());
+        }
+        if let Some(keys) = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref()) {
+            self.plan = Arc::new(self.plan.fallback(keys.generation));
         }
         // An earlier seat may have been granted for other versions.
         let me = Seated::of(&view, context.me());
@@ -198,6 +201,11 @@ impl Supervisor {
         }
         for (&program, seen) in &mut self.seen {
             let wanted = plan.launches.get(&program);
+            if let (Some(run), Some(launch)) = (&mut seen.run, wanted)
+                && run.last_removal < launch.last_removal
+            {
+                run.outdated.get_or_insert(now);
+            }
             let process = self.processes.get_mut(&program);
             match (decide(wanted, seen, &facts, now), wanted, process) {
                 (Some(Action::Start), Some(launch), _) => {
@@ -210,6 +218,8 @@ impl Supervisor {
                                 started: now,
                                 alive: None,
                                 terminated: None,
+                                last_removal: launch.last_removal,
+                                outdated: None,
                             });
                         }
                         Err(error) => note_end(program, seen, error.to_string()),

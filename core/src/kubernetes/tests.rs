@@ -112,7 +112,7 @@ fn worker_gets_only_the_certificates_of_its_own_node() {
 }
 
 #[test]
-fn removal_denies_every_client_certificate_of_the_member_and_restarts_nothing() {
+fn removal_denies_every_client_certificate_of_the_member_and_ends_its_watches() {
     let (mut view, secrets) = cluster();
     let held = ask_for_all(&view, CONTROL_PLANE, &secrets);
     assert_eq!(held.credentials.len(), Purpose::ALL.len());
@@ -122,12 +122,18 @@ fn removal_denies_every_client_certificate_of_the_member_and_restarts_nothing() 
     }
     let before = plan(&view, CONTROL_PLANE, &held);
     view.members.remove(&WORKER);
-    view.tombstones.insert(WORKER, Tombstone::default());
+    let tombstone = Tombstone {
+        removed_index: 9,
+        ..Tombstone::default()
+    };
+    view.tombstones.insert(WORKER, tombstone);
     view.kubernetes.as_mut().unwrap().seats.pop();
     let after = plan(&view, CONTROL_PLANE, &held);
     let denies = |plan: &Plan| plan.files["etc/authorization.json"].contains(&member_group(2));
     assert!(!denies(&before) && denies(&after));
     assert_eq!(restarted(&before, &after), []);
+    let outdated = after.launches.iter().filter(|(_, it)| it.last_removal == 9);
+    assert!(outdated.map(|(it, _)| *it).eq([Program::ApiServer]));
     assert_eq!(after.network.unwrap().routes, []);
 }
 
@@ -162,6 +168,27 @@ fn worker_runs_no_control_plane_and_routes_to_the_others() {
     );
     assert_eq!(plan.network.unwrap().routes, [route]);
     toml::from_str::<toml::Table>(&plan.files["etc/containerd.toml"]).unwrap();
+}
+
+#[test]
+fn no_program_goes_on_with_replaced_keys() {
+    let (view, secrets) = cluster();
+    let plan = plan(&view, WORKER, &ask_for_all(&view, WORKER, &secrets));
+    assert_eq!(plan.fallback(1).launches.len(), 4);
+    assert!(plan.fallback(2).launches.keys().eq([&Program::Containerd]));
+}
+
+#[test]
+fn no_rule_of_the_policy_file_gives_a_worker_more_than_namespaces() {
+    let (view, secrets) = cluster();
+    let held = ask_for_all(&view, CONTROL_PLANE, &secrets);
+    let policy = &plan(&view, CONTROL_PLANE, &held).files["etc/policy.jsonl"];
+    for Credential { subject, .. } in ask_for_all(&view, WORKER, &secrets).credentials.values() {
+        for name in subject.groups.iter().chain([&subject.name]) {
+            let mut rules = policy.lines().filter(|rule| rule.contains(name.as_str()));
+            assert!(rules.all(|rule| rule.contains(r#""resource":"namespaces""#)));
+        }
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::admin::commands::Target;
 use crate::exit::{Context, Exit, Failure};
+use crate::kubernetes::trust;
 use crate::kubernetes_releases::{self, Download, KUBERNETES_VERSION, sum_of};
 use crate::print::say;
 
@@ -59,6 +60,11 @@ pub(crate) struct Arguments {
     mirror: Option<String>,
 }
 
+/// The most bytes of one download. The largest program has about 100 MB.
+const LARGEST_FILE: u64 = 512 << 20;
+/// The most bytes of a file of sums.
+const LARGEST_SUMS: u64 = 64 << 10;
+
 /// `quorate kubernetes`
 pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
     let KubernetesCommand::Fetch(arguments) = command;
@@ -73,9 +79,15 @@ pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
     let staging = Staging::create(&directory)?;
     for (download, expected) in downloads.iter().zip(&sums) {
         eprintln!("fetching {}", server.url(&download.location()));
-        let file = staging.0.join(&download.file);
-        let mut curl = server.curl(&download.location());
-        let fetched = output(curl.arg("--output").arg(&file));
+        let folder = staging.folder(download);
+        fs::create_dir(&folder).context(Exit::Failed, folder.display())?;
+        let file = folder.join(&download.file);
+        let mut sink = File::create(&file).context(Exit::Failed, file.display())?;
+        let fetched = copy_output(
+            &mut server.curl(&download.location()),
+            LARGEST_FILE,
+            &mut sink,
+        );
         fetched.context(Exit::Unreachable, &download.file)?;
         let found = sha256(&file).context(Exit::Failed, file.display())?;
         if found != *expected {
@@ -87,9 +99,12 @@ pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
         }
         staging.unpack(download)?;
     }
-    for program in downloads.iter().flat_map(|download| &download.programs) {
-        let path = directory.join(&program.installed);
-        install(&staging.0.join(&program.source), &path).context(Exit::Failed, path.display())?;
+    for download in &downloads {
+        for program in &download.programs {
+            let from = staging.folder(download).join(&program.source);
+            let to = directory.join(&program.installed);
+            install(&from, &to).context(Exit::Failed, to.display())?;
+        }
     }
     for (download, sum) in downloads.iter().zip(&sums) {
         say!("{sum}  {}", download.file);
@@ -124,6 +139,7 @@ fn create_directory(arguments: &Arguments) -> Result<PathBuf, Failure> {
     let mut builder = DirBuilder::new();
     let created = builder.recursive(true).mode(mode).create(&directory);
     created.context(Exit::Failed, directory.display())?;
+    trust::check(&directory).map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(directory)
 }
 
@@ -170,9 +186,10 @@ impl Server {
     fn published_sums(&self, downloads: &[Download]) -> Result<Vec<String>, Failure> {
         let published = |download: &Download| -> Result<String, Failure> {
             let location = download.sums_location();
-            let mut curl = self.curl(&location);
-            let text = output(curl.args(["--max-filesize", "65536"]));
-            let text = text.context(Exit::Unreachable, self.url(&location))?;
+            let mut text = Vec::new();
+            let fetched = copy_output(&mut self.curl(&location), LARGEST_SUMS, &mut text);
+            fetched.context(Exit::Unreachable, self.url(&location))?;
+            let text = String::from_utf8_lossy(&text);
             // Kubernetes publishes the bare sum.
             let bare = || sum_of(&format!("{} -", text.trim()), "-");
             sum_of(&text, &download.file).or_else(bare).ok_or_else(|| {
@@ -202,15 +219,28 @@ impl Staging {
         Ok(Self(path))
     }
 
+    /// Each download has a folder of its own, so no archive replaces another one's file.
+    fn folder(&self, download: &Download) -> PathBuf {
+        self.0.join(&download.file)
+    }
+
     /// Unpacks an archive, and checks that every program of the download is a plain file.
     fn unpack(&self, download: &Download) -> Result<(), Failure> {
+        let folder = self.folder(download);
         if download.is_archive() {
             let mut tar = Command::new("tar");
             tar.args(["--no-same-owner", "-xzf", download.file.as_str()]);
-            output(tar.current_dir(&self.0)).context(Exit::Failed, &download.file)?;
+            let unpacked = tar.current_dir(&folder).stdin(Stdio::null()).status();
+            if !unpacked
+                .context(Exit::Failed, "cannot run tar (package tar)")?
+                .success()
+            {
+                let message = format!("{} is no archive: nothing was installed", download.file);
+                return Err(Failure::new(Exit::Failed, message));
+            }
         }
         for program in &download.programs {
-            let found = fs::symlink_metadata(self.0.join(&program.source));
+            let found = fs::symlink_metadata(folder.join(&program.source));
             if !found.is_ok_and(|found| found.is_file()) {
                 let (name, source) = (&download.file, &program.source);
                 let message = format!("{name} has no file {source}: nothing was installed");
@@ -252,13 +282,26 @@ fn sha256(path: &Path) -> io::Result<String> {
     Ok(digits.concat())
 }
 
-/// Runs a tool. Returns its standard output, or what it says when it fails.
-fn output(command: &mut Command) -> Result<String, String> {
+/// Runs a tool, and copies at most `limit` bytes of its standard output. An error has what the tool
+/// says.
+fn copy_output(command: &mut Command, limit: u64, sink: &mut impl io::Write) -> Result<(), String> {
     let tool = command.get_program().to_string_lossy().into_owned();
-    let done = command.stdin(Stdio::null()).output();
-    let done = done.map_err(|error| format!("cannot run {tool} (package {tool}): {error}"))?;
-    match done.status.success() {
-        true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
-        false => Err(String::from_utf8_lossy(&done.stderr).trim().to_owned()),
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let child = command.spawn();
+    let mut child =
+        child.map_err(|error| format!("cannot run {tool} (package {tool}): {error}"))?;
+    let output = child.stdout.take().expect("the output is piped");
+    // The tool ends when its pipe is closed.
+    let copied = io::copy(&mut output.take(limit + 1), sink);
+    let done = child
+        .wait_with_output()
+        .map_err(|error| error.to_string())?;
+    match copied.map_err(|error| error.to_string())? {
+        length if length > limit => Err(format!("it has more than {limit} bytes")),
+        _ if done.status.success() => Ok(()),
+        _ => Err(String::from_utf8_lossy(&done.stderr).trim().to_owned()),
     }
 }

@@ -201,7 +201,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "QUORATE_KUBERNETES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) kubernetes: Option<bool>,
     /// The folder with the programs of Kubernetes. It is searched before kubernetes/bin in the data
-    /// directory, and before PATH
+    /// directory, and before PATH [default: as before]
     #[arg(long, env = "QUORATE_KUBERNETES_DIR", value_name = "DIR")]
     pub(crate) kubernetes_dir: Option<PathBuf>,
     /// Whether this node runs pods [default: as before, or as the other members, or yes]

@@ -30,6 +30,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 const FAREWELL: Duration = Duration::from_millis(300);
 /// How long a stopped node waits for blocking jobs. Some functions of SQL cannot be interrupted.
 const LAST_JOBS: Duration = Duration::from_secs(5);
+/// How long `--prepare` waits until the cluster has stored this node's settings of Kubernetes.
+const SEAT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of threads for blocking work: as many for the node as for its clients, and as many
 /// for SQL. They start on demand and end when idle. Each database has a thread of its own besides.
 const BLOCKING_THREADS: usize = 3 * CLIENT_SCANS;
@@ -145,6 +147,9 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
     let joining = Joining {
         hint: line.kubernetes,
         is_worker: arguments.worker || arguments.role == Role::Spare,
+        address: line
+            .kubernetes
+            .and_then(|_| own_address::find(&line.addresses)),
     };
     let settings = arguments.file.complete(arguments.settings)?;
     let (mut config, kubernetes) = configure(settings, Some(joining))?;
@@ -252,6 +257,7 @@ where
         let stop = StopSignals::listen()?;
         let insecure = config.insecure_client;
         let (name, data_dir) = (config.node.name.clone(), config.node.data_dir.clone());
+        let runs = kubernetes.as_ref().map(Checked::runs);
         let kubernetes = match kubernetes {
             Some(checked) => Some(checked.listen().await?),
             None => None,
@@ -265,14 +271,19 @@ where
         }
         // Before the admin socket, so that no command sees this node without its Kubernetes.
         let kubernetes = kubernetes.map(|listening| listening.start(node.handle()));
+        let kubernetes = kubernetes.transpose()?;
         admin::serve(&data_dir, node.handle())?;
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");
         let systemd = Systemd::ready();
         // The next steps are for somebody who keeps the node running in a terminal.
         if is_read_by_people && !stops_at_once && systemd.is_none() {
-            print::text(&NextSteps::of(&node, &name, &data_dir).text());
+            print::text(&NextSteps::of(&node, &name, &data_dir, runs).text());
         }
+        let seated = match &kubernetes {
+            Some(kubernetes) if stops_at_once => kubernetes.wait_for_seat(SEAT_TIMEOUT).await,
+            _ => Ok(()),
+        };
         let handle = node.handle();
         let (gone, failed) = tokio::select! {
             biased;
@@ -307,6 +318,7 @@ where
             vacated.context(Exit::DataDirectory, "marking the directory as left")?;
         }
         tracing::info!("stopped");
+        seated.map_err(|why| Failure::new(Exit::Failed, format!("Kubernetes is not set up: {why}")))?;
         failed.map_or(Ok(()), |error| Err(refusal(&error)))
     });
     runtime.shutdown_timeout(LAST_JOBS);

@@ -185,7 +185,7 @@ pub(crate) fn add_node(arguments: AddNodeArguments) -> Result<(), Failure> {
         Ok(node.add_node(request).await?.into_inner())
     })?;
     match arguments.output {
-        Output::Text => print::text(&invitation(&reply)),
+        Output::Text => print::text(&invitation(&reply, arguments.worker)),
         Output::Json => say!("{:#}", as_json(&reply)),
     }
     if !reply.opened.is_empty() {
@@ -212,9 +212,11 @@ fn warning(members: &[String]) -> Option<String> {
     })
 }
 
-fn invitation(reply: &AddNodeReply) -> String {
+fn invitation(reply: &AddNodeReply, is_worker: bool) -> String {
+    // With this flag the machine needs no programs of the control plane.
+    let flag = if is_worker { " --worker" } else { "" };
     let mut text = format!(
-        "From the node you wish to join to this cluster, run the following:\nquorate join {}\n",
+        "From the node you wish to join to this cluster, run the following:\nquorate join {}{flag}\n",
         reply.line
     );
     if reply.alternatives.len() > 1 {
@@ -222,7 +224,7 @@ fn invitation(reply: &AddNodeReply) -> String {
             "\nThat line holds every address. If only one of them can be reached from there, one of these is shorter:\n",
         );
         for line in &reply.alternatives {
-            text.push_str(&format!("quorate join {line}\n"));
+            text.push_str(&format!("quorate join {line}{flag}\n"));
         }
     }
     text
@@ -417,8 +419,9 @@ mod tests {
             ..AddNodeReply::default()
         };
         let alone = "From the node you wish to join to this cluster, run the following:\nquorate join whole\n";
-        assert_eq!(invitation(&reply), alone);
+        assert_eq!(invitation(&reply, false), alone);
         reply.alternatives.push("b".into());
-        assert!(invitation(&reply).ends_with("quorate join a\nquorate join b\n"));
+        assert!(invitation(&reply, false).ends_with("quorate join a\nquorate join b\n"));
+        assert!(invitation(&reply, true).ends_with("quorate join b --worker\n"));
     }
 }

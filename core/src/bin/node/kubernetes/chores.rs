@@ -59,6 +59,16 @@ impl Tools<'_> {
     fn set_network(&self, network: &Network) -> Result<(), String> {
         let address = self.ip(&format!("address replace {DNS_ADDRESS}/32 dev lo"));
         let mut steps = vec![address.map(drop), enable("/proc/sys/net/ipv4/ip_forward")];
+        let range = network.pod_range;
+        // A `hostPort` makes the kernel accept packets for 127.0.0.1 from pods (CVE-2020-8558).
+        let mut rules = format!(
+            "add table ip quorate; flush table ip quorate; \
+             add chain ip quorate inbound {{ type filter hook input priority 0; }}; \
+             add rule ip quorate inbound iif lo accept; \
+             add rule ip quorate inbound ct state established,related accept; \
+             add rule ip quorate inbound ip daddr 127.0.0.0/8 ct status & dnat == 0 drop; \
+             add rule ip quorate inbound ip daddr {DNS_ADDRESS} ip saddr != {range} drop"
+        );
         if let Some(own) = network.own {
             if !Path::new(BRIDGE_FILTER).exists() {
                 // The next step reports that the module is missing.
@@ -66,14 +76,12 @@ impl Tools<'_> {
             }
             // Without it a pod cannot reach a Service whose pod is on the same bridge.
             steps.push(enable(BRIDGE_FILTER));
-            let rules = format!(
-                "add table ip quorate; flush table ip quorate; \
-                 add chain ip quorate outbound {{ type nat hook postrouting priority 100; }}; \
-                 add rule ip quorate outbound ip saddr {own} ip daddr != {} masquerade",
-                network.pod_range
+            rules += &format!(
+                "; add chain ip quorate outbound {{ type nat hook postrouting priority 100; }}; \
+                 add rule ip quorate outbound ip saddr {own} ip daddr != {range} masquerade"
             );
-            steps.push(self.run("nft", &[&rules]).map(drop));
         }
+        steps.push(self.run("nft", &[&rules]).map(drop));
         let wanted = network.routes.iter().map(|(subnet, _)| subnet.to_string());
         steps.push(self.remove_routes(&wanted.collect::<Vec<_>>()));
         for (subnet, via) in &network.routes {

@@ -15,8 +15,8 @@ use quorate::proto::admin::{
 use quorate::storage::data_dir::KUBERNETES;
 use tonic::Code;
 
-use super::KUBECTL_LINK;
-use super::programs::Programs;
+use super::programs::{KUBECTL_LINK, Programs};
+use super::trust;
 use crate::admin::client::{Client, call};
 use crate::admin::commands::Target;
 use crate::exit::{Context, Exit, Failure};
@@ -33,9 +33,9 @@ only while this node is a member.";
 pub(crate) const ABOUT_ROTATE: &str = "\
 Replace the CAs of Kubernetes and its key for service accounts, as after the theft of a machine.
 
-Remove the stolen member and run `quorate rotate-ca --now` first. The old keys are void at once. \
-Each member restarts its programs, so the API is away for a moment. Pods keep running, but those \
-that use the API must be restarted.";
+Remove the stolen member and run `quorate rotate-ca --now` first. Each member stops \
+using the old keys as soon as it hears of the new ones. It restarts its programs, so the API is \
+away for a moment. Pods keep running, but those that use the API must be restarted.";
 
 /// `quorate kubectl`
 #[derive(Debug, Args)]
@@ -66,8 +66,13 @@ pub(crate) fn kubectl(arguments: &KubectlArguments) -> Result<(), Failure> {
     let directory = arguments.target.data_dir.join(KUBERNETES);
     let config = directory.join(ADMIN_CONFIG);
     read_config(&config)?;
+    let refusal = |error: String| Failure::new(Exit::Usage, error);
+    if !trust::check(&config).map_err(refusal)? {
+        return Err(refusal(format!("{} has disappeared", config.display())));
+    }
+    let programs = Programs::new(None, &directory).map_err(refusal)?;
     let linked = Some(directory.join(KUBECTL_LINK)).filter(|link| link.is_file());
-    let kubectl = linked.or_else(|| Programs::new(None, &directory).search("kubectl"));
+    let kubectl = linked.or_else(|| programs.search("kubectl"));
     let kubectl = kubectl.ok_or_else(|| Failure::new(Exit::Failed, "kubectl is not in PATH"))?;
     let mut command = Command::new(&kubectl);
     let error = command

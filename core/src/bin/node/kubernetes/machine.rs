@@ -4,15 +4,18 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 
+use crate::own_address;
+
 /// The bit of the capability that allows a process to lower its OOM score.
 const CAP_SYS_RESOURCE: u64 = 1 << 24;
 
-/// The address of the interface with the default route. No packet is sent.
-pub(super) fn address() -> Option<Ipv4Addr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    // An address for documentation, which no network has a route of its own for.
-    socket.connect((Ipv4Addr::new(203, 0, 113, 1), 9)).ok()?;
-    match socket.local_addr().ok()?.ip() {
+/// The `preferred` address if this machine has it, and otherwise that of its default route.
+pub(super) fn address(preferred: Option<IpAddr>) -> Option<Ipv4Addr> {
+    let is_here = |ip: &IpAddr| !ip.is_loopback() && UdpSocket::bind((*ip, 0)).is_ok();
+    match preferred
+        .filter(is_here)
+        .or_else(|| own_address::find(&[]))?
+    {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
     }

@@ -3,6 +3,7 @@
 //! * `preflight`: checks the settings and the machine before anything is changed
 //! * `programs`: finds the programs, and reads their versions
 //! * `machine`: facts about the machine
+//! * `trust`: the directories from which root may run programs
 //! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `chores`
 //! * `commands`: `kubectl`, `kubeconfig` and `rotate-kubernetes-keys`
 
@@ -14,6 +15,7 @@ mod machine;
 mod preflight;
 pub(crate) mod process;
 mod programs;
+pub(crate) mod trust;
 
 use std::sync::Arc;
 
@@ -27,9 +29,6 @@ use crate::exit::{Context, Exit, Failure};
 use host::RealHost;
 pub(crate) use preflight::{Joining, configure};
 use programs::Programs;
-
-/// The link to kubectl in the node's directory, for commands that lack `--kubernetes-dir`.
-const KUBECTL_LINK: &str = "kubectl";
 
 /// Whether a node runs pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
@@ -67,6 +66,13 @@ pub(crate) struct Checked {
     programs: Programs,
 }
 
+/// What a node runs of Kubernetes.
+pub(crate) struct Runs {
+    pub(crate) version: String,
+    pub(crate) is_worker: bool,
+    pub(crate) has_pods: bool,
+}
+
 /// A Kubernetes that only waits for its node.
 pub(crate) struct Listening {
     checked: Checked,
@@ -74,6 +80,15 @@ pub(crate) struct Listening {
 }
 
 impl Checked {
+    /// What this node runs, for the operator.
+    pub(crate) fn runs(&self) -> Runs {
+        Runs {
+            version: self.local.version.clone(),
+            is_worker: self.local.api_minor == 0,
+            has_pods: self.local.pods.is_some(),
+        }
+    }
+
     /// Opens the balancer's port.
     pub(crate) async fn listen(self) -> Result<Listening, Failure> {
         let address = self.local.balancer().to_string();
@@ -87,17 +102,15 @@ impl Checked {
 
 impl Listening {
     /// Starts Kubernetes beside a running node.
-    pub(crate) fn start(self, node: Arc<NodeHandle>) -> Kubernetes {
+    pub(crate) fn start(self, node: Arc<NodeHandle>) -> Result<Kubernetes, Failure> {
         let Checked { local, programs } = self.checked;
-        if let Some(kubectl) = programs.found("kubectl") {
-            // Without the link, `quorate kubectl` searches as `start` does.
-            let link = local.directory.join(KUBECTL_LINK);
-            let _ = std::fs::create_dir_all(&local.directory);
-            let _ = std::fs::remove_file(&link);
-            let _ = std::os::unix::fs::symlink(kubectl, link);
+        // Another user may have created the data directory since the first check.
+        trust::check(&local.directory).map_err(|error| Failure::new(Exit::Usage, error))?;
+        if let Err(error) = programs.remember(&local.directory) {
+            tracing::warn!(%error, "the next start needs --kubernetes-dir again");
         }
         let host = Arc::new(RealHost::new(programs, local.directory.join("logs")));
         tracing::info!(version = local.version, "starting Kubernetes");
-        Kubernetes::start(node, host, local, Some(self.balancer))
+        Ok(Kubernetes::start(node, host, local, Some(self.balancer)))
     }
 }

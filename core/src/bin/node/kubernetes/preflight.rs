@@ -2,7 +2,7 @@
 //! nothing.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener};
 use std::path::{Path, PathBuf};
 
 use quorate::join::identity_files::IdentityFiles;
@@ -24,6 +24,8 @@ use crate::settings::Settings;
 const DEFAULT_API_PORT: u16 = 6443;
 const DEFAULT_POD_RANGE: &str = "10.244.0.0/16";
 const DEFAULT_SERVICE_RANGE: &str = "10.96.0.0/16";
+/// The most bytes of a Unix socket's path.
+const LONGEST_SOCKET: usize = 107;
 /// The ports of kube-proxy's metrics and health pages.
 const PROXY_PORTS: [u16; 2] = [10249, 10256];
 
@@ -32,6 +34,8 @@ const PROXY_PORTS: [u16; 2] = [10249, 10256];
 pub(crate) struct Joining {
     pub(crate) hint: Option<KubernetesHint>,
     pub(crate) is_worker: bool,
+    /// The address from which this machine reaches the members.
+    pub(crate) address: Option<IpAddr>,
 }
 
 /// What the join line or the data directory says about the cluster and this member.
@@ -42,6 +46,7 @@ struct Known {
     settings: Option<KubernetesSettings>,
     seat: Option<Seat>,
     is_worker: bool,
+    address: Option<IpAddr>,
 }
 
 impl Known {
@@ -57,10 +62,12 @@ impl Known {
         let Kubernetes {
             settings, seats, ..
         } = kept.view.kubernetes.unwrap_or_default();
+        let seat = seats.into_iter().find(|seat| seat.node == me.0);
         Some(Self {
             hint,
             settings,
-            seat: seats.into_iter().find(|seat| seat.node == me.0),
+            seat,
+            address: seat.map(|seat| Ipv4Addr::from(seat.address).into()),
             is_worker: kept.view.members.get(&me).is_some_and(|row| row.spare_only),
         })
     }
@@ -74,9 +81,10 @@ pub(crate) fn configure(
     let data_dir = settings.data_dir.clone();
     let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR));
     let known = match joining {
-        Some(Joining { hint, is_worker }) => Known {
-            hint,
-            is_worker,
+        Some(joining) => Known {
+            hint: joining.hint,
+            is_worker: joining.is_worker,
+            address: joining.address,
             ..Known::default()
         },
         None => Known::stored(&data_dir).unwrap_or_default(),
@@ -92,6 +100,11 @@ pub(crate) fn configure(
         _ if settings.kubernetes.is_none() && is_described(&settings) => {
             return refuse("the settings of Kubernetes need --kubernetes");
         }
+        (Some(false), Some(_), _) if settings.listen_client.is_none() => {
+            return refuse(
+                "--kubernetes false needs --listen-client: the store has the Secrets of Kubernetes, and the default port would show them to every local user and to pods. Give unix:PATH",
+            );
+        }
         _ => return Ok((Config::check(settings)?, None)),
     }
     let directory = std::path::absolute(data_dir.join(KUBERNETES));
@@ -105,10 +118,16 @@ pub(crate) fn configure(
             );
         }
     };
+    if settings.listen_client.is_none() && socket.as_os_str().len() > LONGEST_SOCKET {
+        return refuse(
+            "the path of the data directory is too long for the store's socket: give a shorter --data-dir, or --listen-client unix:PATH",
+        );
+    }
     settings.listen_client = Some(format!("unix:{}", socket.display()));
     let config = Config::check(settings.clone())?;
+    let programs = Programs::new(settings.kubernetes_dir.as_deref(), &directory);
     let mut preflight = Preflight {
-        programs: Programs::new(settings.kubernetes_dir.as_deref(), &directory),
+        programs: programs.map_err(|error| Failure::new(Exit::Usage, error))?,
         settings,
         known,
         errors: Vec::new(),
@@ -189,9 +208,10 @@ impl Preflight {
         if !is_worker {
             self.programs.require_control_plane();
         }
+        let earlier_errors = self.errors.len();
         let mut pods = has_pods.then(|| self.pods());
         self.errors.extend(self.programs.complaint());
-        if has_pods && !is_worker && !self.errors.is_empty() {
+        if has_pods && !is_worker && self.errors.len() > earlier_errors {
             let advice = "with --pods no only the control plane runs, which needs neither root nor containerd";
             self.errors.push(advice.to_owned());
         }
@@ -231,7 +251,7 @@ impl Preflight {
             store: format!("unix://{}", socket.display()),
             enable: Some(cluster).filter(|_| !is_joining),
             node_ip: self.settings.node_ip,
-            machine_ip: machine::address(),
+            machine_ip: machine::address(self.known.address),
             api_port,
             api_minor: own.api_minor,
             version: api.or(kubelet).map_or_else(String::new, |it| it.0),
@@ -313,6 +333,10 @@ impl Preflight {
                     "cannot listen on {port}: {error}. Check --node-ip and --api-port"
                 )),
             }
+        }
+        if is_busy && self.known.seat.is_some() {
+            let hint = "this node may be running already: see `quorate status`";
+            self.errors.push(hint.to_owned());
         }
         is_busy
     }

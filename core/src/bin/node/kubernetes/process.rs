@@ -94,7 +94,9 @@ impl Child {
             let upper = name.to_string_lossy().to_uppercase();
             // Only containerd calls the internet.
             let is_proxy = upper.ends_with("_PROXY") && program != Program::Containerd;
-            if is_proxy || upper.starts_with("QUORATE_") || upper == "NOTIFY_SOCKET" {
+            // The variables of systemd are meant for the node, and runc would act on them.
+            let is_systemd = upper == "NOTIFY_SOCKET" || upper.starts_with("WATCHDOG_");
+            if is_proxy || is_systemd || upper.starts_with("QUORATE_") {
                 command.env_remove(name);
             }
         }

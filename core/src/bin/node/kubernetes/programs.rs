@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::trust;
+
 /// A package, and the programs that it has.
 type Package = (&'static str, &'static [&'static str]);
 
@@ -36,11 +38,19 @@ const PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
 const PLUGIN_FOLDERS: [&str; 3] = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"];
 const DEFAULT_PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
 
+/// The link to the folder that `--kubernetes-dir` last named, in the node's directory.
+const CHOSEN_LINK: &str = "chosen";
+/// The link to kubectl in the node's directory. A command may have another `PATH` than the node.
+pub(super) const KUBECTL_LINK: &str = "kubectl";
+
 /// The programs that were found, and where.
 #[derive(Debug)]
 pub(super) struct Programs {
-    /// The folders that are searched before `PATH`.
+    chosen: Option<PathBuf>,
+    /// The folders that exist and are searched before `PATH`.
     own: Vec<PathBuf>,
+    /// The same folders for the operator, with those that do not exist.
+    shown: String,
     path: Vec<PathBuf>,
     found: BTreeMap<&'static str, PathBuf>,
     /// A line for each package with a missing program.
@@ -48,20 +58,52 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Searches in `chosen`, then in `bin` of the node's `directory`, then in `PATH`.
-    pub(super) fn new(chosen: Option<&Path>, directory: &Path) -> Self {
-        let own = chosen.map(Path::to_owned).into_iter();
+    /// Searches in `chosen` or else the folder that was chosen before, then in `bin` of the node's
+    /// `directory`, then in `PATH`.
+    ///
+    /// # Errors
+    /// When root would run programs from a folder that another user can change.
+    pub(super) fn new(chosen: Option<&Path>, directory: &Path) -> Result<Self, String> {
+        trust::check(directory)?;
+        let chosen = chosen.map(Path::to_owned);
+        let chosen = chosen.or_else(|| std::fs::read_link(directory.join(CHOSEN_LINK)).ok());
+        let chosen = chosen.and_then(|it| std::path::absolute(it).ok());
+        let fetched = std::path::absolute(directory.join("bin")).ok();
+        let (mut own, mut shown) = (Vec::new(), Vec::new());
+        for folder in chosen.iter().cloned().chain(fetched) {
+            shown.push(folder.display().to_string());
+            if trust::check(&folder)? {
+                own.push(folder);
+            }
+        }
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
-        let own = own.chain([directory.join("bin")]);
-        Self {
-            own: own.filter_map(|it| std::path::absolute(it).ok()).collect(),
+        Ok(Self {
+            chosen,
+            own,
+            shown: shown.join(" or "),
             path: path
                 .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
                 .collect(),
             found: BTreeMap::new(),
             missing: Vec::new(),
+        })
+    }
+
+    /// Leaves links in the node's `directory`, so that later commands need no `--kubernetes-dir`.
+    pub(super) fn remember(&self, directory: &Path) -> std::io::Result<()> {
+        let (chosen, kubectl) = (self.chosen.as_deref(), self.found("kubectl"));
+        for (name, target) in [(CHOSEN_LINK, chosen), (KUBECTL_LINK, kubectl)] {
+            let link = directory.join(name);
+            if let Some(target) = target
+                && !std::fs::read_link(&link).is_ok_and(|old| old == target)
+            {
+                std::fs::create_dir_all(directory)?;
+                let _may_not_exist = std::fs::remove_file(&link);
+                std::os::unix::fs::symlink(target, link)?;
+            }
         }
+        Ok(())
     }
 
     /// The first executable file of this name.
@@ -115,12 +157,11 @@ impl Programs {
 
     /// One message with all that is missing.
     pub(super) fn complaint(&self) -> Option<String> {
-        let folders: Vec<_> = self.own.iter().map(|it| it.display().to_string()).collect();
         (!self.missing.is_empty()).then(|| {
             format!(
                 "these programs are neither in {} nor in PATH:\n         {}\n       \
                  Install them, run `quorate kubernetes fetch`, or name their folder with --kubernetes-dir",
-                folders.join(" or "),
+                self.shown,
                 self.missing.join("\n         ")
             )
         })
