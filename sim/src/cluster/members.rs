@@ -301,11 +301,12 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Lets a member go, if enough others stay.
     fn let_go(&mut self, host: HostId, how: fn(u64) -> Goal) -> Outcome {
-        let staying = self.nodes.len() - self.changes.len();
+        let worker = self.nodes.iter().filter(|it| self.is_worker(**it)).count();
+        let staying = (self.nodes.len() - self.changes.len()).saturating_sub(worker);
         if !self.nodes.contains(&host) || self.changes.iter().any(|request| request.host == host) {
             return Outcome::Skipped("is no member, or about to change");
         }
-        if staying <= FEWEST_MEMBERS {
+        if staying <= FEWEST_MEMBERS && !self.is_worker(host) {
             return Outcome::Skipped("too few would stay");
         }
         let dies = matches!(how(0), Goal::Remove(_));

@@ -11,8 +11,8 @@
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
-//! `void_lines` tries lines that must admit nobody. `kubernetes` has pretended programs.
-//! `upgrade` makes a node count as an older one.
+//! `void_lines` tries lines that must admit nobody. `kubernetes` runs the supervisor over the
+//! programs of `pretended`. `upgrade` makes a node count as an older one.
 
 mod difference;
 mod disaster;
@@ -23,6 +23,7 @@ mod kubernetes;
 mod members;
 mod memory;
 mod outage;
+mod pretended;
 mod probing;
 mod reporting;
 mod requests;
@@ -125,6 +126,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
         let registry: Registry = Arc::default();
         let operator: SharedOperator = Arc::default();
+        guard(&operator).worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));
         let timing = Timing::new(options.heartbeat).trimmed(options.trimming);
         let machines = (1..=options.nodes + options.reserve).map(HostId::new);
         // The machines in reserve have the disks and clocks of the others.

@@ -131,7 +131,10 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     /// Runs a task with a node's replica to its end.
-    pub(super) fn on<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    ///
+    /// # Errors
+    /// When the node is not up, or the task does not end in time.
+    pub fn on<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &mut self,
         number: u16,
         ask: impl FnOnce(Arc<Replica>) -> F,

@@ -22,7 +22,8 @@ use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;
 
 use super::disaster::Rescue;
-use super::kubernetes::{self, Pretence};
+use super::kubernetes;
+use super::pretended::Pretence;
 use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
@@ -62,6 +63,8 @@ pub(super) struct Operator {
     pub(super) starts: BTreeMap<HostId, u64>,
     /// The programs of Kubernetes on all machines.
     pub(super) pretence: Arc<Mutex<Pretence>>,
+    /// The machine that joins as a worker. With Kubernetes it is the first one in reserve.
+    pub(super) worker: Option<HostId>,
     /// How to tell a node that is up to stop.
     stops: BTreeMap<HostId, Arc<Notify>>,
 }
@@ -129,10 +132,9 @@ pub(super) async fn run_service(
         match start_node(host, &settings, &operator).await {
             Ok(mut node) => {
                 guard(&registry).insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
-                let pretence = Arc::clone(&guard(&operator).pretence);
                 let supervised = settings
                     .kubernetes
-                    .then(|| kubernetes::start(node.handle(), pretence));
+                    .then(|| kubernetes::start(node.handle(), host, &operator));
                 if host == FIRST {
                     invite(&node, &operator).await;
                 }
@@ -199,7 +201,11 @@ async fn start_node(
         // An operator copies the line as text.
         let line =
             JoinLine::parse(&line.encode()).expect("a node reads the lines that nodes write");
-        join(&config, line, RoleWanted::Any, Wipe::Refuse, TIMEOUT).await?;
+        let role = match guard(operator).worker == Some(host) {
+            true => RoleWanted::Spare,
+            false => RoleWanted::Any,
+        };
+        join(&config, line, role, Wipe::Refuse, TIMEOUT).await?;
     }
     Node::start(config, Beginning::Existing).await
 }

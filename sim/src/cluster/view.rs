@@ -213,6 +213,9 @@ impl<E: Engine> Cluster<'_, E> {
             host, keeps_log, ..
         } in self.status()
         {
+            if self.is_worker(host) {
+                continue;
+            }
             let number = host.number();
             let value = number.to_string();
             let fresh = if keeps_log {

@@ -1,5 +1,8 @@
 //! The supervisor of Kubernetes over pretended programs.
 
+use quorate::ids::NodeId;
+use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
+use quorate::tls::ApiKey;
 use quorate_sim::cluster::{Cluster, in_cluster};
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::MemberChange;
@@ -8,10 +11,19 @@ use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 use quorate_sim::world::Outcome;
+use tonic::Code;
 
 use super::secs;
 
-over_both_engines![programs_return_after_a_blackout_and_a_node_goes_with_its_member];
+over_both_engines![
+    programs_return_after_a_blackout_and_a_node_goes_with_its_member,
+    certificates_are_renewed_while_their_programs_run,
+    an_upgrade_that_breaks_the_rules_of_skew_starts_no_program,
+    a_worker_is_refused_the_keys_and_certificates_of_the_control_plane,
+];
+
+const WORKER: u16 = 4;
+const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
 fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
     let settled = cluster.converge(secs(120));
@@ -19,22 +31,93 @@ fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
     cluster.assert_sound();
 }
 
-fn programs_return_after_a_blackout_and_a_node_goes_with_its_member<E: Engine>() {
+/// Runs `story` on three control planes and a worker whose programs are all well.
+fn in_kubernetes<E: Engine>(story: fn(&mut Cluster<'_, E>)) {
     let options = Options {
         kubernetes: true,
-        ..Options::none(4)
+        reserve: 1,
+        ..Options::none(3)
     };
     in_cluster::<E, _>(Seed::new(1), options, Keep::Last(60), |cluster| {
-        cluster.advance(secs(30));
-        for number in 1..=4 {
+        assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
+        cluster.heal();
+        settle(cluster);
+        story(cluster);
+    });
+}
+
+fn programs_return_after_a_blackout_and_a_node_goes_with_its_member<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        for number in 1..=WORKER {
             let _ = cluster.node(number).crash();
         }
         cluster.heal();
         settle(cluster);
-        let leave = MemberChange::Leave(HostId::new(2));
+        let leave = MemberChange::Leave(HostId::new(WORKER));
         assert_eq!(cluster.change(&leave), Outcome::Installed);
-        let left = cluster.finish_changes(secs(60));
-        left.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));
         settle(cluster);
+    });
+}
+
+/// A pretended program panics when its certificate expires. The first ones end on day 335.
+fn certificates_are_renewed_while_their_programs_run<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        for days in [250, 100] {
+            for host in (1..=WORKER).map(HostId::new) {
+                let machine = cluster.world().machine(host);
+                machine.clock().bump_wall(days * DAY_MILLIS);
+            }
+            cluster.advance(secs(10));
+            settle(cluster);
+        }
+    });
+}
+
+fn an_upgrade_that_breaks_the_rules_of_skew_starts_no_program<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        let mut install = |number, api, kubelet| {
+            cluster.install_kubernetes(number, api, kubelet);
+            let _ = cluster.node(number).kill().start();
+            let outcome = cluster.converge(secs(20));
+            cluster.assert_sound();
+            outcome.map_err(|reason| reason.to_string())
+        };
+        assert!(
+            install(2, 36, 34)
+                .expect_err("the versions are refused")
+                .contains("0 of 7 programs")
+        );
+        assert_eq!(install(2, 35, 34), Ok(()));
+        assert!(
+            install(WORKER, 0, 35)
+                .expect_err("the versions are refused")
+                .contains("0 of 4 programs")
+        );
+    });
+}
+
+fn a_worker_is_refused_the_keys_and_certificates_of_the_control_plane<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        let asked = cluster.on(WORKER, |replica| async move {
+            let view = replica.peers().view();
+            let signer = view.members.values().find(|row| !row.spare_only);
+            let signer = signer.expect("a control plane");
+            let mut client = replica.peers().membership(NodeId(signer.id));
+            let secrets = client.share_secrets(KubernetesSecretsRequest { generation: 1 });
+            let mut codes = vec![secrets.await.err().map(|status| status.code())];
+            for purpose in ["admin", "api-server", "front-proxy", "kubelet"] {
+                let certified = client.certify(CertifyRequest {
+                    purpose: purpose.to_owned(),
+                    public_key: ApiKey::generate().expect("a key").spki().into(),
+                });
+                codes.push(certified.await.err().map(|status| status.code()));
+            }
+            codes
+        });
+        let denied = Some(Code::PermissionDenied);
+        assert_eq!(
+            asked.expect("the worker is up"),
+            [denied, denied, denied, denied, None]
+        );
     });
 }

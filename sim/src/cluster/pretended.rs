@@ -1,0 +1,343 @@
+//! Pretended programs of Kubernetes.
+//!
+//! A program starts slowly. Until the heal it may also end, or hang and ignore SIGTERM. It makes a
+//! step whenever its supervisor looks at it. The API servers share one set of Nodes, and requests
+//! reach them through no network.
+//!
+//! These invariants hold at all times, and a broken one is a panic of the node:
+//!
+//! * No program runs twice on a machine.
+//! * No start breaks the rules of version skew.
+//! * No certificate expires while its program runs.
+//! * A worker has neither a program nor a key of the control plane.
+//! * No two members share a pod subnet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use quorate::kubernetes::host::{Chore, Credential, Host, Process, Program, Request};
+use quorate::runtime::{self, BoxFuture, WallTime};
+use quorate::tls::pem::certificates_from_pem;
+
+use crate::host::HostId;
+use crate::sync::guard;
+
+/// The beginnings of the names of all files that a worker may have in `pki`.
+const WORKER_KEYS: [&str; 4] = ["kubelet.", "kubelet-server.", "proxy.", "dns."];
+/// One step in this many ends a program, and one more makes it hang.
+const STEPS_PER_FAULT: u64 = 300;
+
+/// All programs of a world, and the objects of their API.
+#[derive(Default)]
+pub(super) struct Pretence {
+    /// Whether programs have stopped failing.
+    pub(super) is_healed: bool,
+    /// The versions on each machine that has been upgraded.
+    pub(super) installed: BTreeMap<HostId, Versions>,
+    pub(super) runs: BTreeMap<(HostId, Program), Run>,
+    pub(super) nodes: BTreeSet<String>,
+    starts: u64,
+}
+
+impl Pretence {
+    /// Checks the running programs by the rules of Kubernetes, and not by the node's code.
+    fn assert_no_skew(&self) {
+        let minors = |wanted: Program| {
+            let runs = self.runs.iter().filter(move |((_, it), _)| *it == wanted);
+            runs.map(|(_, run)| run.minor)
+        };
+        for api in minors(Program::ApiServer) {
+            let is_near = minors(Program::ApiServer).all(|other| other.abs_diff(api) <= 1)
+                && minors(Program::Kubelet).all(|kubelet| (api - 3..=api).contains(&kubelet));
+            assert!(is_near, "a version is too far from kube-apiserver 1.{api}");
+        }
+    }
+}
+
+/// The minor versions of a machine's programs.
+#[derive(Clone, Copy)]
+pub(super) struct Versions {
+    pub(super) api: u32,
+    pub(super) kubelet: u32,
+}
+
+impl Versions {
+    pub(super) const FIRST: Self = Self {
+        api: 34,
+        kubelet: 34,
+    };
+}
+
+/// The state of a running program.
+#[derive(Default)]
+pub(super) struct Run {
+    /// The number of its start.
+    id: u64,
+    minor: u32,
+    steps_to_ready: u64,
+    /// Present after a signal that the program obeys.
+    steps_to_end: Option<u64>,
+    hangs: bool,
+    /// An API server's key for service accounts.
+    pub(super) accounts_key: String,
+    /// The file in which an API server finds the removed members.
+    authorization: String,
+    /// That file at its start. A member that was removed later may still have open watches.
+    pub(super) first_authorization: String,
+}
+
+impl Run {
+    pub(super) fn is_well(&self) -> bool {
+        self.steps_to_ready == 0 && !self.hangs && self.steps_to_end.is_none()
+    }
+}
+
+/// A machine, for the life of one node.
+pub(super) struct Machine {
+    pub(super) host: HostId,
+    pub(super) directory: PathBuf,
+    pub(super) is_worker: bool,
+    pub(super) versions: Versions,
+    pub(super) pretence: Arc<Mutex<Pretence>>,
+    pub(super) running: Arc<Mutex<BTreeSet<Program>>>,
+}
+
+fn flag<'a>(arguments: &'a [String], name: &str) -> &'a str {
+    let mut values = arguments.iter().filter_map(|it| it.strip_prefix(name));
+    values
+        .find_map(|it| it.strip_prefix('='))
+        .unwrap_or_default()
+}
+
+fn read(path: &str) -> io::Result<String> {
+    let bytes = runtime::disk().read(Path::new(path))?;
+    String::from_utf8(bytes.ok_or(io::ErrorKind::NotFound)?).map_err(io::Error::other)
+}
+
+/// The embedded file that a kubeconfig has under `key`.
+fn embedded(config: &str, key: &str) -> io::Result<String> {
+    let value = config.split_once(key).and_then(|it| it.1.split('"').nth(2));
+    let bytes = BASE64.decode(value.ok_or(io::ErrorKind::InvalidData)?);
+    String::from_utf8(bytes.map_err(io::Error::other)?).map_err(io::Error::other)
+}
+
+/// Verifies the certificate of a program, and returns its end. containerd has none.
+fn verify(program: Program, arguments: &[String]) -> io::Result<Option<WallTime>> {
+    let file = |name| read(flag(arguments, name));
+    let config = match program {
+        Program::Containerd => return Ok(None),
+        Program::ApiServer => None,
+        Program::Dns => Some(read(file("-conf")?.split('"').nth(1).unwrap_or_default())?),
+        _ => Some(file("--kubeconfig")?),
+    };
+    let (authority, own) = match config {
+        None => (file("--client-ca-file")?, file("--tls-cert-file")?),
+        Some(config) => (
+            embedded(&config, "certificate-authority-data")?,
+            embedded(&config, "client-certificate-data")? + &embedded(&config, "client-key-data")?,
+        ),
+    };
+    let authority = certificates_from_pem(&authority).map_err(io::Error::other)?;
+    let own = Credential::from_pem(own.as_bytes(), &authority[0]);
+    match own.map(|own| own.validity.not_after) {
+        Some(end) if runtime::wall() < end => Ok(Some(end)),
+        _ => Err(io::Error::other("its certificate is invalid")),
+    }
+}
+
+impl Host for Machine {
+    fn start(&self, program: Program, arguments: &[String]) -> io::Result<Box<dyn Process>> {
+        let is_control_plane = matches!(
+            program,
+            Program::ApiServer | Program::ControllerManager | Program::Scheduler
+        );
+        assert!(
+            !(is_control_plane && self.is_worker),
+            "a worker starts {program}"
+        );
+        let expires = verify(program, arguments)?;
+        let mut run = Run {
+            minor: match is_control_plane {
+                true => self.versions.api,
+                false => self.versions.kubelet,
+            },
+            steps_to_ready: 1 + runtime::random() % 20,
+            ..Run::default()
+        };
+        if program == Program::ApiServer {
+            run.first_authorization = read(flag(arguments, "--authorization-config"))?;
+            run.accounts_key = read(flag(arguments, "--service-account-signing-key-file"))?;
+        }
+        let is_first = guard(&self.running).insert(program);
+        assert!(is_first, "{program} runs twice on {}", self.host);
+        run.id = {
+            let mut pretence = guard(&self.pretence);
+            pretence.starts += 1;
+            pretence.starts
+        };
+        let process = Pretended {
+            key: (self.host, program),
+            expires,
+            id: run.id,
+            arguments: arguments.to_vec(),
+            pretence: Arc::clone(&self.pretence),
+            running: Arc::clone(&self.running),
+        };
+        // After `process`, whose drop in a panic needs the lock.
+        let mut pretence = guard(&self.pretence);
+        pretence.runs.insert(process.key, run);
+        pretence.assert_no_skew();
+        Ok(Box::new(process))
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'_, io::Result<(u16, Vec<u8>)>> {
+        Box::pin(async move {
+            let (status, body) = self.respond(&request).ok_or(io::ErrorKind::TimedOut)?;
+            Ok((status, body.into_bytes()))
+        })
+    }
+
+    fn perform(&self, chore: Chore) -> BoxFuture<'_, Result<(), String>> {
+        if let Chore::SetNetwork(network) = chore {
+            let others = network.routes.iter().map(|(subnet, _)| *subnet);
+            let subnets: Vec<_> = others.chain(network.own).collect();
+            let distinct: BTreeSet<_> = subnets.iter().collect();
+            assert_eq!(
+                distinct.len(),
+                subnets.len(),
+                "two members share a pod subnet"
+            );
+        }
+        if self.is_worker {
+            let keys = runtime::disk().list(&self.directory.join("pki"));
+            for name in keys.unwrap_or_default() {
+                let is_own = WORKER_KEYS.iter().any(|own| name.starts_with(own));
+                assert!(is_own, "a worker has the key {name}");
+            }
+        }
+        Box::pin(std::future::ready(Ok(())))
+    }
+}
+
+impl Machine {
+    fn respond(&self, request: &Request) -> Option<(u16, String)> {
+        let mut pretence = guard(&self.pretence);
+        let is_asked = |(host, program): &(HostId, Program)| match request.authority {
+            Some(_) => {
+                *program == Program::ApiServer && host.ip() == request.address.ip().to_string()
+            }
+            None => *host == self.host && *program == Program::Kubelet,
+        };
+        let mut runs = pretence.runs.iter();
+        let (_, server) = runs.find(|(key, run)| is_asked(key) && run.is_well())?;
+        let Some(rest) = request.path.strip_prefix("/api/v1/nodes") else {
+            return Some((200, "{}".to_owned()));
+        };
+        let client = request.credential.as_ref()?;
+        if client
+            .subject
+            .groups
+            .iter()
+            .any(|it| server.authorization.contains(it))
+        {
+            return Some((500, String::new()));
+        }
+        let object = |name: &str| {
+            let metadata = format!(r#"{{"name":"{name}","labels":{{"quorate/member":""}}}}"#);
+            let status = r#"{"conditions":[{"type":"Ready","status":"True"}]}"#;
+            format!(r#"{{"metadata":{metadata},"status":{status}}}"#)
+        };
+        Some(match rest.strip_prefix('/') {
+            None => {
+                let items: Vec<_> = pretence.nodes.iter().map(|name| object(name)).collect();
+                (200, format!(r#"{{"items":[{}]}}"#, items.join(",")))
+            }
+            Some(name) if !pretence.nodes.contains(name) => (404, String::new()),
+            Some(name) => {
+                if request.method.as_str() == "DELETE" {
+                    pretence.nodes.remove(name);
+                }
+                (200, object(name))
+            }
+        })
+    }
+}
+
+/// The supervisor's handle on a program.
+struct Pretended {
+    key: (HostId, Program),
+    /// The end of the certificate that it has read.
+    expires: Option<WallTime>,
+    id: u64,
+    arguments: Vec<String>,
+    pretence: Arc<Mutex<Pretence>>,
+    running: Arc<Mutex<BTreeSet<Program>>>,
+}
+
+impl Process for Pretended {
+    fn terminate(&mut self) {
+        let steps = runtime::random() % 8;
+        let mut pretence = guard(&self.pretence);
+        if let Some(run) = pretence.runs.get_mut(&self.key).filter(|run| !run.hangs) {
+            run.steps_to_end = Some(steps);
+        }
+    }
+
+    fn kill(&mut self) {
+        if let Some(run) = guard(&self.pretence).runs.get_mut(&self.key) {
+            run.steps_to_end = Some(0);
+        }
+    }
+
+    fn ended(&mut self) -> Option<String> {
+        let (program, dice) = (self.key.1, runtime::random() % STEPS_PER_FAULT);
+        // A read may cut the power, which drops programs. So the lock is taken afterwards.
+        let reloaded = (program == Program::ApiServer)
+            .then(|| read(flag(&self.arguments, "--authorization-config")).ok());
+        let has_expired = |end: Option<WallTime>| end.is_some_and(|end| end <= runtime::wall());
+        if program == Program::ApiServer && has_expired(self.expires) {
+            // Only this program reads its certificate again.
+            self.expires = verify(program, &self.arguments).unwrap_or(self.expires);
+        }
+        assert!(
+            !has_expired(self.expires),
+            "the certificate of {program} has expired"
+        );
+        let mut pretence = guard(&self.pretence);
+        let may_fail = !pretence.is_healed;
+        let run = pretence.runs.get_mut(&self.key)?;
+        if let Some(steps) = &mut run.steps_to_end {
+            *steps = steps.saturating_sub(1);
+            return (*steps == 0).then(|| "after a signal".to_owned());
+        }
+        if run.hangs {
+            return None;
+        }
+        if let Some(file) = reloaded.flatten() {
+            run.authorization = file;
+        }
+        // Only these two are probed, so only their hanging can be noticed.
+        let is_probed = matches!(program, Program::ApiServer | Program::Kubelet);
+        run.hangs = may_fail && is_probed && run.is_well() && dice == 1;
+        let becomes_ready = run.steps_to_ready == 1;
+        run.steps_to_ready = run.steps_to_ready.saturating_sub(1);
+        if becomes_ready && program == Program::Kubelet {
+            let name = flag(&self.arguments, "--hostname-override");
+            pretence.nodes.insert(name.to_owned());
+        }
+        (may_fail && dice == 0).then(|| "by itself".to_owned())
+    }
+}
+
+impl Drop for Pretended {
+    fn drop(&mut self) {
+        guard(&self.running).remove(&self.key.1);
+        guard(&self.pretence)
+            .runs
+            .retain(|_, run| run.id != self.id);
+    }
+}
