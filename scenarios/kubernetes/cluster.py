@@ -117,6 +117,11 @@ class Cluster:
                 connection.open("GET", "/readyz")
         return "high-availability: yes" in self.quorate("status")
 
+    def are_programs_well(self):
+        state = json.loads(self.quorate("status", "-o", "json"))["kubernetes"]
+        require(not state["troubles"], "; ".join(state["troubles"]))
+        return state["api_servers_ready"] == state["api_servers"]
+
     def are_nodes_ready(self, since):
         """Whether the Nodes are the members, are ready, and have reported since a Unix time."""
         nodes = self.items("/api/v1/nodes")

@@ -133,6 +133,15 @@ class Machine:
         """Starts `quorate` as the machine's node."""
         self.node = self.spawn(self.inside(["quorate", *arguments]))
 
+    def stop(self):
+        """Stops the node with SIGTERM. Its pods keep running."""
+        os.kill(self.node_pid(), signal.SIGTERM)
+        self.node.wait()
+        self.node = None
+
+    def node_pid(self):
+        return int(subprocess.check_output(["pgrep", "-P", str(self.node.pid)]))
+
     def run(self, *command, input="", seconds=60):
         """Runs a command to its end and returns its output."""
         # If `nsenter` were killed instead, nobody would reap its child.
@@ -145,7 +154,6 @@ class Machine:
         return done.stdout
 
     def node_memory(self):
-        """The resident memory of `quorate` itself, in MB."""
-        pid = int(subprocess.check_output(["pgrep", "-P", str(self.node.pid)]))
-        status = pathlib.Path(f"/proc/{pid}/status").read_text()
-        return int(status.split("VmRSS:")[1].split()[0]) * 1024 / 1e6
+        """The resident memory of `quorate` itself, in MB: all of it, and the anonymous part."""
+        status = pathlib.Path(f"/proc/{self.node_pid()}/status").read_text()
+        return [int(status.split(key)[1].split()[0]) * 1024 / 1e6 for key in ["VmRSS:", "RssAnon:"]]

@@ -17,6 +17,7 @@ FIGURES = [
     ("silent", "watches silent", "", 0),
     ("wrong events", "events that skip, repeat or undo an update", "", 0),
     ("memory", "`quorate` itself, resident", "MB", 35),
+    ("anonymous", "the same without the pages of its program file", "MB", None),
 ]
 # As for `chaos`. A run without a verdict has met a problem of the harness.
 EXIT = {"pass": 0, "fail": 1, "not run": 3}
@@ -63,13 +64,11 @@ class Report:
         return "fail" if "fail" in verdicts else "pass" if verdicts == {"pass"} else "not run"
 
     def rows(self):
-        """Each figure as its meaning, the aim, the measurement, and whether it meets the aim."""
+        """Each measured figure as its meaning, the aim, its value, and whether it meets the aim."""
         for key, meaning, unit, aim in FIGURES:
             value = self.figures.get(key)
             wanted = "" if aim is None else f"{aim} {unit}".strip()
-            if value is None:
-                yield meaning, wanted, "not measured", ""
-            else:
+            if value is not None:
                 met = "" if aim is None else "met" if value <= aim else "missed"
                 yield meaning, wanted, f"{value:.1f} {unit}" if unit else str(value), met
 

@@ -25,6 +25,7 @@ import api
 import host
 import images
 from cluster import Failure
+from life_cycle import LifeCycle
 from machine import CommandError
 from report import EXIT, Report
 from steps import Scenario
@@ -46,6 +47,7 @@ def arguments():
         help="a folder with programs of Kubernetes that are not in the path; may be repeated")
     add("--work", type=path, default="/var/tmp", metavar="DIR",
         help="where the machines' disks are during the run [default: %(default)s]")
+    add("--life-cycle", action="store_true", help="try an operator's commands instead of faults")
     add("--inside", type=path, help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -61,7 +63,7 @@ def perform(typed):
         refuse(["--inside is not for people: it would change the network of the host"])
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     report = Report(typed.report)
-    scenario = Scenario(typed.inside, typed.build, report)
+    scenario = (LifeCycle if typed.life_cycle else Scenario)(typed.inside, typed.build, report)
     for step in scenario.steps():
         report.note(step.__doc__)
     report.save()
@@ -107,6 +109,8 @@ def clean_up(work, before):
 
 
 def main(typed):
+    if typed.life_cycle:
+        host.PROGRAMS["etcdctl"] = "etcd-client"
     obstacles = host.obstacles(typed.programs, typed.build)
     if typed.report.exists():
         obstacles.append(f"{typed.report} exists: name a new folder")

@@ -94,12 +94,7 @@ class Scenario:
         """The leader's machine loses power and cable"""
         cluster, record = self.cluster, self.record
         victim = cluster.until("the store has a leader", cluster.leader)
-        near = {"key": "metadata.name", "operator": "In", "values": [victim.name]}
-        preferred = [{"weight": 100, "preference": {"matchFields": [near]}}]
-        affinity = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
-        deployment = workload("Deployment", "one", affinity=affinity)
-        cluster.call("POST", f"{APPS}/deployments", deployment)
-        cluster.until("a pod runs on the leader", lambda: victim.name in cluster.pods("one"))
+        self.deploy_near(victim)
         if cluster.leader() is not victim:
             raise HarnessError("the leader has changed without a fault: is the host overloaded?")
 
@@ -219,6 +214,16 @@ class Scenario:
         container["args"] += report
         return job
 
+    def deploy_near(self, machine):
+        """Runs the Deployment `one`, whose pod prefers this machine."""
+        cluster = self.cluster
+        near = {"key": "metadata.name", "operator": "In", "values": [machine.name]}
+        preferred = [{"weight": 100, "preference": {"matchFields": [near]}}]
+        affinity = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
+        deployment = workload("Deployment", "one", affinity=affinity)
+        cluster.call("POST", f"{APPS}/deployments", deployment)
+        cluster.until("the pod runs there", lambda: machine.name in cluster.pods("one"))
+
     def power_off(self, machines):
         self.record.note_fault("kill", [one.name for one in machines])
         self.cluster.away = machines
@@ -243,6 +248,7 @@ class Scenario:
     def recover(self):
         """Waits until everything works. From then on all members count as healthy."""
         cluster, since = self.cluster, time.time()
+        cluster.until("all programs are well", cluster.are_programs_well, pause=1)
         cluster.until("the cluster is highly available", cluster.is_highly_available, pause=1)
         cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since), pause=1)
         cluster.until("the pods work", cluster.do_pods_work, pause=2)
@@ -252,8 +258,9 @@ class Scenario:
         # A watch is judged only while its server is healthy, so that state has to last.
         time.sleep(SILENCE + 5)
         cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since))
-        memory = [one.node_memory() for one in cluster.members]
-        self.report.figures["memory"] = max(*memory, self.report.figures.get("memory", 0))
+        memories = zip(*(one.node_memory() for one in cluster.members))
+        for name, values in zip(["memory", "anonymous"], memories):
+            self.report.figures[name] = max(*values, self.report.figures.get(name, 0))
 
     def write_history(self):
         """Writes the clients' history, and lets `check` judge it and draw its page."""

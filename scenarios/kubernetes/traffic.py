@@ -17,7 +17,7 @@ NAMESPACE = "traffic"
 PATH = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 # Kubernetes puts a ConfigMap of its own into each namespace.
 OURS = f"{PATH}?labelSelector=traffic"
-# Seconds between two updates of one writer, and between two attempts to connect.
+# Seconds from the start of one update to the next, and between two attempts to connect.
 PAUSE = 0.2
 
 
@@ -67,14 +67,21 @@ class Traffic:
             writer.join()
 
     def write(self, machine):
+        def wait():
+            """An attempt that has stalled is followed by the next one at once."""
+            nonlocal due
+            time.sleep(max(0, due - time.monotonic()))
+            due = time.monotonic() + PAUSE
+
+        due = 0
         while self.is_writing:
             try:
                 with api.Connection(machine, self.tls) as connection:
                     while self.is_writing:
                         self.update(machine, connection)
-                        time.sleep(PAUSE)
+                        wait()
             except api.ERRORS:
-                time.sleep(PAUSE)
+                wait()
 
     def update(self, machine, connection):
         """Sends one update, and never repeats it."""
