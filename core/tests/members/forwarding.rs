@@ -42,7 +42,7 @@ fn own_methods() -> Vec<String> {
     paths
 }
 
-/// Calls a method with an empty message. Returns the status if the response has nothing else.
+/// Calls a method with an empty message. Returns the gRPC status of a trailers-only response.
 fn refusal(channel: &Channel, path: &str) -> impl Future<Output = Option<Status>> + use<> {
     let request = http::Request::post(path).header("content-type", "application/grpc");
     let request = request
@@ -115,7 +115,7 @@ fn assert_no_user_gets_in(world: &World, name: &str) {
         for (path, json) in guarded {
             let refused = refusal(&channel, path).await;
             let text = refused.as_ref().map_or("served", Status::message);
-            // Some methods check the request first. A node may be between its two ways to serve.
+            // Some methods validate the request first. A node that changes role may be unavailable.
             let reasons = ["user name is empty", "key is not provided", "--role spare"];
             let is_refused = reasons.iter().any(|reason| text.contains(reason))
                 || refused

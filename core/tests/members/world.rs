@@ -31,7 +31,7 @@ struct Node {
     process: Option<Process>,
 }
 
-/// The end of a command.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: Option<i32>,
@@ -285,7 +285,7 @@ pub(crate) fn channel(address: &str) -> Channel {
     Channel::new(PlainDial::new(address), options())
 }
 
-/// The status of one node in a cluster's.
+/// The entry of the node `name` in a cluster's status; null if it has none.
 pub(crate) fn node<'s>(status: &'s Value, name: &str) -> &'s Value {
     let nodes = status["nodes"].as_array();
     let found = nodes.and_then(|nodes| nodes.iter().find(|node| node["name"] == name));

@@ -1,5 +1,5 @@
-//! The reader returns a history or an error for any bytes, and a history that was read survives
-//! writing and reading.
+//! The reader returns a history or an error for any bytes. A history that was read can be
+//! written and read again, and keeps its length.
 
 #![no_main]
 

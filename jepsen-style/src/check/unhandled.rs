@@ -1,8 +1,8 @@
 //! Unhandled errors: errors that the client does not expect.
 //!
 //! A client must classify every error as failed or unknown. The outcome of an unexpected error is a
-//! guess. That is a fault of the client and not of the system, so the verdict is *unknown*. The
-//! evidence lists each such error with its count and first operation.
+//! guess. That is a defect of the client and not of the system, so the verdict is *unknown*. The
+//! witness lists up to 12 such errors, each with its count and first operation.
 
 use std::collections::BTreeMap;
 

@@ -44,8 +44,7 @@ struct Night<'a> {
     share: f64,
 }
 
-/// The page of the last of these soaks as HTML; the others are what it is compared with. They are
-/// sorted by their beginning.
+/// Renders `soak` as HTML. Its trend table lists `soak` and `others` by start time.
 ///
 /// # Errors
 /// When a number of the document cannot be written as JSON.

@@ -25,7 +25,7 @@ pub(crate) enum Exit {
     /// An acknowledged write is lost, or nodes that should be equal differ.
     Lost = 7,
     /// The cluster takes no writes: it has no quorum, no space, or an alarm.
-    NoQuorum = 8,
+    NotWritable = 8,
     /// The node has left its cluster, so a service manager should not start it again.
     Left = 9,
 }

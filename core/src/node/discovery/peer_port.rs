@@ -108,7 +108,7 @@ impl PeerPort {
                 outcome => return outcome,
             }
         }
-        // A node that is alone has moved, or is a copy. It waits for the next invitation.
+        // No address could be bound. Without remote members, stay on loopback until `add-node`.
         match others.is_empty() {
             true => Ok(()),
             false => Err(NodeError::NoAddress),

@@ -62,8 +62,8 @@ pub(super) struct Row {
 
 impl Row {
     /// Reads eight columns: position, prev, created, version, lease, key, value, shift. The bytes
-    /// are stored in `room`, together with those of other rows that live equally long.
-    pub(super) fn read(row: &rusqlite::Row<'_>, room: &mut BytesMut) -> Result<Self, StateError> {
+    /// are stored in `buffer`, together with those of other rows that live equally long.
+    pub(super) fn read(row: &rusqlite::Row<'_>, buffer: &mut BytesMut) -> Result<Self, StateError> {
         let blob = |column| {
             row.get_ref(column)?
                 .as_blob()
@@ -76,7 +76,7 @@ impl Row {
             created: row.get(2)?,
             version: row.get(3)?,
             lease: row.get(4)?,
-            key: keep(room, blob(5)?),
+            key: keep(buffer, blob(5)?),
             value: Bytes::new(),
         };
         let label = Label {
@@ -87,14 +87,14 @@ impl Row {
             version: read.version,
             lease: read.lease,
         };
-        let value = keep(room, label.value_in(blob(6)?)?);
+        let value = keep(buffer, label.value_in(blob(6)?)?);
         Ok(Self { value, ..read })
     }
 }
 
-fn keep(room: &mut BytesMut, bytes: &[u8]) -> Bytes {
-    room.extend_from_slice(bytes);
-    room.split().freeze()
+fn keep(buffer: &mut BytesMut, bytes: &[u8]) -> Bytes {
+    buffer.extend_from_slice(bytes);
+    buffer.split().freeze()
 }
 
 /// The part of the state that has no versions.
@@ -199,10 +199,10 @@ impl SnapshotView {
             let mut statement = connection.prepare_cached("SELECT position, prev, created, version, lease, key, value, shift FROM history WHERE position >= ?1 AND position < ?2 ORDER BY position")?;
             let mut rows = statement.query(params![next.0, end.0])?;
             let (mut page, mut bytes) = (Vec::new(), 0);
-            let mut room = BytesMut::new();
+            let mut buffer = BytesMut::new();
             while bytes < budget {
                 let Some(row) = rows.next()? else { break };
-                let row = Row::read(row, &mut room)?;
+                let row = Row::read(row, &mut buffer)?;
                 bytes += row.key.len() + row.value.len() + 64;
                 last = Some(row.position);
                 page.push(read(connection, row)?);

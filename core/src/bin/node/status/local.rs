@@ -47,16 +47,16 @@ fn seen(reply: &StatusReply) -> Answer {
     let json: serde_json::Value = serde_json::from_str(&reply.json).unwrap_or_default();
     let refusal = match reply.availability() {
         AvailabilityCode::ReadOnly if json["alarms"][0].is_object() => Some(Failure::new(
-            Exit::NoQuorum,
+            Exit::NotWritable,
             "an alarm is raised: nothing can be written",
         )),
         AvailabilityCode::HighlyAvailable | AvailabilityCode::Available => None,
         AvailabilityCode::ReadOnly => Some(Failure::new(
-            Exit::NoQuorum,
+            Exit::NotWritable,
             "the leader's disk is nearly full: nothing can be written",
         )),
         AvailabilityCode::Unavailable | AvailabilityCode::Unspecified => Some(Failure::new(
-            Exit::NoQuorum,
+            Exit::NotWritable,
             "too few voters answer: nothing can be written",
         )),
     };
@@ -81,7 +81,7 @@ fn unseen(status: &Status) -> Answer {
             "reason": reason,
         }),
         refusal: Some(Failure::new(
-            Exit::NoQuorum,
+            Exit::NotWritable,
             "nothing can be written. If most voters are lost for good, see `quorate recover`",
         )),
     }

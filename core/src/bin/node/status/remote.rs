@@ -34,11 +34,11 @@ pub(super) fn ask(
     let view = runtime.block_on(look(&endpoints, user))?;
     let refusal = view.survives.is_none().then(|| {
         Failure::new(
-            Exit::NoQuorum,
+            Exit::NotWritable,
             "too few voters answer: nothing can be written",
         )
     });
-    let alarm = || Failure::new(Exit::NoQuorum, "an alarm is raised");
+    let alarm = || Failure::new(Exit::NotWritable, "an alarm is raised");
     let refusal = refusal.or_else(|| view.has_alarm().then(alarm));
     let mut answer = Answer {
         text: view.table(),

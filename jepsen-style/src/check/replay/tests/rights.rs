@@ -105,7 +105,7 @@ fn forbidden_call_excuses_nothing_and_gets_no_other_error() {
 }
 
 #[test]
-fn lease_takes_the_right_to_its_keys() {
+fn put_with_a_lease_needs_permission_on_all_keys_of_the_lease() {
     let attaches = |held: &str| {
         let leased = |key| Request::Kv(Op::Put(Put::of(key, "1", 7)));
         let story = with_ann(&[]).ok(Request::Grant(7, 9), 1, Response::Lease(7, 9));
@@ -120,7 +120,7 @@ fn lease_takes_the_right_to_its_keys() {
 }
 
 #[test]
-fn token_ends_with_its_life_or_another_password_and_not_with_the_same() {
+fn token_ends_on_expiry_or_a_new_password_but_not_on_the_same_password() {
     let admin = |story: Story, admin| story.ok(Request::Admin(admin), 1, Response::Done);
     let set = |word: &str| Admin::SetPassword("root".into(), word.into());
     let calls = [
