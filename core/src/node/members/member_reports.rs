@@ -70,7 +70,12 @@ impl Inquiry {
         };
         if node != me && uninformed && response.informed.is_none_or(|index| index < self.news_of) {
             match self.members.show_view(node).await {
-                Ok(said) => (response.informed, response.said_of_log) = (Some(said.as_of), said),
+                // The view may be older than this leader's term, and name no leader or an earlier
+                // one. So only the member's next report shows that it knows this leader.
+                Ok(said) => {
+                    response.informed = response.informed.map(|_| said.as_of);
+                    response.said_of_log = said;
+                }
                 Err(error) => {
                     tracing::debug!(%node, error, "a spare could not be shown the members");
                 }
