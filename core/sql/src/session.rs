@@ -113,8 +113,11 @@ impl Session {
         overlay.begin(base, false);
         let vfs = OverlayVfs::new(overlay);
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        // SQLite reads the header here, and its own error would not say why that has failed.
+        let opened = Connection::open_with_flags_and_vfs("main", flags, vfs.name());
+        let failure = vfs.overlay().failure.clone();
         let mut session = Self {
-            connection: Connection::open_with_flags_and_vfs("main", flags, vfs.name())?,
+            connection: opened.map_err(|error| failure.unwrap_or_else(|| error.into()))?,
             vfs,
             hooks: Arc::default(),
             heap: Cell::default(),
