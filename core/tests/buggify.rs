@@ -88,7 +88,12 @@ fn points_stand_in_the_macros_and_only_the_simulators_turn_them_on() {
 #[test]
 fn planted_bugs_stand_in_their_macro() {
     let mut text = String::new();
-    for folder in ["core/src", "core/base/src", "core/store/src"] {
+    for folder in [
+        "core/src",
+        "core/base/src",
+        "core/sql/src",
+        "core/store/src",
+    ] {
         sources(&root().join(folder), &mut text);
     }
     let places = Vec::from_iter(text.match_indices("\"bug/").map(|(at, _)| at));

@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = files![
     "swarm",
     "list_append",
     "bank",
+    "sql",
 ];
 
 /// Scenarios that never pass. They show what that looks like, and are not listed.

@@ -39,9 +39,9 @@ pub(crate) struct Clients {
 impl Clients {
     /// Lowers the limits of this thread's nodes as the workload needs, before any node starts.
     pub(crate) fn set_limits(scenario: &Scenario, seed: Seed) {
-        if is_api(scenario) {
-            runtime::buggify::set_limits(api::limits(seed).0);
-        }
+        let of_keys = is_api(scenario).then(|| api::limits(seed).0);
+        let all = of_keys.into_iter().flatten().chain(crate::sql::limit(seed));
+        runtime::buggify::set_limits(all.collect());
     }
 
     /// Starts the clients of a scenario.

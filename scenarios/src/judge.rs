@@ -1,7 +1,8 @@
 //! The verdict over a run.
 //!
 //! The worst part of the verdict decides. `invariants` and `liveness` are about the cluster.
-//! `history` is about what clients saw. `coverage` checks that the run has shown something.
+//! `history` is about what clients saw, and `sql` about what the clients of SQL saw. `coverage`
+//! checks that the run has shown something.
 //!
 //! Each part that does not pass names its moment on the clock of the trace, and its node if it has
 //! one. The page of the run marks that moment.
@@ -19,6 +20,7 @@ use quorate_sim::seed::Seed;
 use crate::calm::is_answered_since;
 use crate::scenario::Scenario;
 use crate::serving::liveness;
+use crate::sql::Record;
 
 /// How many failed requests are shown when no request of their kind succeeded.
 const LAST_ATTEMPTS: usize = 5;
@@ -30,6 +32,8 @@ const MOST_BREACHES: usize = 20;
 pub struct Evidence {
     /// The requests and answers of all clients, or why there are none.
     pub history: Result<History, String>,
+    /// The calls of the clients of SQL, if the run had any.
+    pub sql: Option<Record>,
     /// The broken invariants and the panics, in the order of time.
     pub breaches: Vec<Report>,
     /// When clients began to ask.
@@ -58,6 +62,7 @@ impl Evidence {
     pub fn of(history: Result<History, String>, stuck: Option<String>) -> Self {
         Self {
             history,
+            sql: None,
             breaches: Vec::new(),
             asked_since: Duration::ZERO,
             ended: Duration::ZERO,
@@ -135,12 +140,32 @@ pub fn judge(scenario: &Scenario, seed: Seed, evidence: &Evidence) -> Report {
         }
         Err(reason) => Some(reason),
     };
+    let has_converged = evidence.stuck.is_none();
+    parts.extend(
+        evidence
+            .sql
+            .iter()
+            .map(|it| ("sql", it.judge(has_converged))),
+    );
     let parts = parts.into_iter();
-    let report = Report::over(parts.map(|(name, part)| (name.to_owned(), part)).collect());
+    let mut report = Report::over(parts.map(|(name, part)| (name.to_owned(), part)).collect());
+    // A page has one history, and the operations that a report names have to be in it.
+    if !shows_sql(&report)
+        && let Some(sql) = report.parts.get_mut("sql")
+    {
+        (sql.details, sql.origin.invocation) = (BTreeMap::new(), None);
+    }
     match missing {
         Some(reason) if report.verdict != Verdict::Fail => Report::not_run(reason.clone()),
         _ => report,
     }
+}
+
+/// Whether the page of a run shows the clients of SQL, because only they have seen something
+/// impossible.
+pub(crate) fn shows_sql(report: &Report) -> bool {
+    let has_failed = |name| report.parts.get(name).map(|it| it.verdict) == Some(Verdict::Fail);
+    has_failed("sql") && !has_failed("history")
 }
 
 /// Gives a report that names no moment the time from the heal to the end of the run.

@@ -11,6 +11,7 @@
 //! | [`usage`] | what clients do, and how their answers are judged |
 //! | [`workload`] | reads, unique writes and transactions on a few registers |
 //! | [`transactions`] | appends to lists and transfers between accounts, for the checkers of isolation |
+//! | [`sql`] | the same over SQL, beside the clients of keys |
 //! | [`disturb`] | what is done to the cluster meanwhile |
 //! | [`calm`] | the part of a run after the disturbance |
 //! | [`run`](mod@run) | one run: build, disturb, converge, judge, report |
@@ -49,6 +50,7 @@ pub mod scenario;
 pub mod serving;
 pub mod shrink;
 pub mod soak;
+pub mod sql;
 pub mod traffic;
 pub mod transactions;
 pub mod usage;

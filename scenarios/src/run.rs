@@ -20,12 +20,12 @@ use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{SimulatedTime, SimulatedWorld, simulate};
 
 use crate::breach::{breaches, standing};
-use crate::clients::Clients;
+use crate::clients::{Clients, TIMEOUT};
 use crate::disturb::disturb;
 use crate::engine::EngineName;
-use crate::judge::{Evidence, counts, judge, words};
-use crate::processes;
+use crate::judge::{Evidence, counts, judge, shows_sql, words};
 use crate::scenario::{Expect, Listed, Scenario};
+use crate::{processes, sql};
 
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS: Duration = Duration::from_secs(60);
@@ -38,7 +38,8 @@ const ROLE_CHANGED: &str = "role-changed";
 pub struct Run {
     /// The report.
     pub report: RunReport,
-    /// The requests and answers of all clients. Times are on the clock of the trace.
+    /// The requests and responses of the clients of keys. If only the clients of SQL have seen
+    /// something impossible, it has theirs. Times are on the clock of the trace.
     pub history: History,
     /// The moment at which clients began to ask.
     pub asked_since: Duration,
@@ -132,6 +133,9 @@ fn run_in<E: Engine>(scenario: &Scenario, seed: Seed, engine: EngineName, keep: 
         if let Ok(history) = &lived.evidence.history {
             note(world, history);
         }
+        if let Some(sql) = &lived.evidence.sql {
+            note(world, &sql.history());
+        }
         let left = Left {
             recording: Recording::of(world.trace()),
             log: world.log().lines(),
@@ -174,7 +178,10 @@ pub(crate) fn conclude(
     };
     Run {
         report,
-        history,
+        history: match lived.evidence.sql {
+            Some(sql) if shows_sql(&judged) => sql.history(),
+            _ => history,
+        },
         asked_since: lived.asked_since,
         injected: lived.injected,
         judged,
@@ -201,6 +208,7 @@ fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E
     }
     let first_voters = voters(cluster.world());
 
+    let sql = sql::Clients::start(&mut cluster, scenario, seed);
     let asked_since = cluster.world().now();
     let clients = Clients::start(&mut cluster, scenario, seed);
     cluster.demand_progress(time.progress);
@@ -214,7 +222,9 @@ fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E
     // A heal does not end a change of members, and such a change may move the leadership.
     let changed = cluster.finish_changes(time.calm + time.converge);
     let calm_since = cluster.world().now() - asked_since;
+    sql.iter().for_each(sql::Clients::calm);
     let history = clients.finish(&mut cluster, scenario);
+    let sql = sql.map(|sql| sql.finish(&mut cluster, time.calm + time.converge + TIMEOUT * 6));
     let stall = cluster.finish_progress(time.progress * 2).err();
     let left = deadline.saturating_sub(cluster.world().now());
     let converged = changed
@@ -227,6 +237,7 @@ fn live<E: Engine>(scenario: &Scenario, seed: Seed, world: &mut SimulatedWorld<E
         .map(|reason| format!("after the heal: {reason}"));
     let mut evidence = Evidence {
         stall,
+        sql,
         lost_quorum: !cluster.conditions().has_quorum(),
         calm_since,
         ..Evidence::of(history, stuck)
@@ -260,6 +271,8 @@ fn observe<E: Engine>(cluster: &mut Cluster<'_, E>, evidence: &mut Evidence) {
     let world = cluster.world();
     evidence.fired.extend(world.fired().into_iter().map(owned));
     evidence.told = world.witness().told().into_iter().map(owned).collect();
+    let sql = evidence.sql.iter().flat_map(sql::Record::counts);
+    evidence.told.extend(sql);
 }
 
 /// The members that vote in the newest applied configuration.

@@ -17,7 +17,7 @@ use quorate_sim::trace::Keep;
 
 use crate::engine::EngineName;
 use crate::run::{Run, run};
-use crate::scenario::{Expect, Faults, Scenario, WorkloadKind};
+use crate::scenario::{Expect, Faults, Scenario, Sql, WorkloadKind};
 use crate::traffic::Kind;
 
 /// So few operations are read at a glance.
@@ -75,6 +75,7 @@ pub fn shrink(
         // The passes that gain most come first, because the time may run out.
         search.drop_faults();
         search.drop_requests();
+        search.drop_sql();
         search.drop_operations();
         search.shorten();
         search.simplify();
@@ -282,6 +283,16 @@ impl Search {
                 return;
             }
         }
+    }
+
+    /// Drops the clients of SQL, or else lets every seed have them and ends them sooner.
+    fn drop_sql(&mut self) {
+        if self.attempt(|scenario| scenario.sql = Sql::default()) || self.best.sql == Sql::default()
+        {
+            return;
+        }
+        self.attempt(|scenario| scenario.sql.percent = 100);
+        while self.attempt(|it| it.sql.operations = Some(it.sql.operations.unwrap_or(128) / 2)) {}
     }
 
     fn simplify(&mut self) {

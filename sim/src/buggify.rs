@@ -1,7 +1,7 @@
 //! The fault points of the node. [`quorate_simulator::buggify`] decides what happens at them.
 
 /// All points of core. A soak reports those at which nothing ever happened.
-pub const POINTS: [&str; 26] = [
+pub const POINTS: [&str; 29] = [
     "buggify/append.answer-lost",
     "buggify/apply.begun",
     "buggify/apply.committed",
@@ -24,6 +24,9 @@ pub const POINTS: [&str; 26] = [
     "buggify/snapshot.not-sent",
     "buggify/snapshot.opened",
     "buggify/snapshot.received",
+    "buggify/sql.not-proposed",
+    "buggify/sql.part-made",
+    "buggify/sql.proposal-timed-out",
     "buggify/txn.between-reads",
     "buggify/view.not-taken",
     "buggify/view.taken",

@@ -62,6 +62,8 @@ pub struct Options {
     pub buggify: bool,
     /// Whether each node supervises pretended programs of Kubernetes.
     pub kubernetes: bool,
+    /// Whether each node has an SQL port.
+    pub sql: bool,
 }
 
 impl Options {
@@ -87,6 +89,7 @@ impl Options {
             drift_per_million: 0,
             buggify: false,
             kubernetes: false,
+            sql: false,
         }
     }
 
@@ -314,6 +317,9 @@ impl fmt::Display for Options {
         }
         if !self.round_trip.is_zero() {
             write!(f, "round-trip={:?} ", self.round_trip)?;
+        }
+        if self.sql {
+            f.write_str("sql=on ")?;
         }
         let Trimming {
             snapshot_every,

@@ -9,9 +9,10 @@
 //!    Raft does not route around a cut: a node that is cut off from a leader has no duty while the
 //!    leader keeps a majority.
 //!
-//! A node serves if it completes a probe: a write through the log and a linearizable read. A duty
-//! is violated if its probes fail for longer than a bound. The rule asks no node whether it is
-//! healthy, so a node that gives up without a reason has no excuse.
+//! A node serves if it completes a probe: a write through the log and a linearizable read, and in a
+//! run with SQL also a transaction. A duty is violated if its probes fail for longer than a bound.
+//! The rule asks no node whether it is healthy, so a node that gives up without a reason has no
+//! excuse.
 //!
 //! A long link is a sound link. It only lengthens the bound, because a failover takes round trips.
 

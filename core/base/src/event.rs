@@ -120,6 +120,45 @@ pub enum Event {
         /// The time that is left; `None` for the whole time to live.
         remaining: Option<Duration>,
     },
+    /// A part of a change of an SQL database was applied or refused. Every node reports the same
+    /// for the same entry.
+    SqlChanged {
+        /// The entry.
+        at: (u64, u64),
+        /// The id of the change.
+        change: u64,
+        /// The database and the version on which the change was made, and the size that it names.
+        named: SqlVersion,
+        /// The number of the part, from 0.
+        part: u32,
+        /// Whether no part follows.
+        is_last: bool,
+        /// The database before the entry.
+        before: SqlVersion,
+        /// The database after the entry.
+        after: SqlVersion,
+        /// Whether the state refused the entry.
+        is_refused: bool,
+    },
+    /// A transaction has got the write turn of an SQL database.
+    SqlTurnTaken {
+        /// The id of the database.
+        database: u64,
+        /// The number of the turn.
+        turn: u64,
+    },
+    /// A transaction hands its changes in.
+    SqlTurnUsed {
+        /// The id of the database.
+        database: u64,
+        /// The number of its turn.
+        turn: u64,
+    },
+    /// A client is about to get results that rest on a change of an SQL database.
+    SqlShown {
+        /// The id of the change.
+        change: u64,
+    },
     /// The digest of the whole replicated state.
     Digested {
         /// Log index of the state.
@@ -152,4 +191,15 @@ pub enum Event {
         /// The name of the path.
         path: &'static str,
     },
+}
+
+/// One state of an SQL database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SqlVersion {
+    /// The id of the database.
+    pub database: u64,
+    /// The log index of its last change.
+    pub version: u64,
+    /// Its size in pages.
+    pub pages: u32,
 }

@@ -1,6 +1,7 @@
 //! The changed bytes of a page, and the parts of a change.
 
 use quorate_base::proto::store::{SqlChange, SqlDatabase, SqlPatch};
+use quorate_runtime::limit;
 
 use crate::error::SqlError;
 use crate::pages::{Layer, PAGE_BYTES, Pages, zeros};
@@ -75,13 +76,14 @@ pub fn parts(
     }
     let mut parts = Vec::new();
     let mut patches = patches.into_iter();
+    let most = limit!("limit/sql.part-pages", PART_PAGES);
     for part in 0.. {
         parts.push(SqlChange {
             database_id: database.id,
             base: database.version,
             id,
             part,
-            patches: patches.by_ref().take(PART_PAGES).collect(),
+            patches: patches.by_ref().take(most).collect(),
             more: patches.len() > 0,
             pages: layer.count,
         });

@@ -116,6 +116,7 @@ impl Batch {
             let (command, membership) = (entry.command.as_ref(), entry.membership.as_ref());
             about_the_cluster |= membership.is_some()
                 || command.is_some_and(|command| command.target() == store::Target::System);
+            let sql_before = observe::sql_version(&batch, command)?;
             let response = if entry.awaited {
                 batch.apply(entry.id, command, membership)?
             } else {
@@ -123,6 +124,8 @@ impl Batch {
             };
             if runtime::is_observed() {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));
+                let sql = sql_before.zip(observe::sql_version(&batch, command)?);
+                events.extend(sql.and_then(|it| observe::of_sql(entry.id, command, &response, it)));
             }
             let response = entry.awaited.then_some(response);
             response_bytes += response.as_ref().map_or(0, Response::weight);

@@ -1,4 +1,4 @@
-//! Events that tell a simulator what was applied. In production nothing here is called.
+//! Events that tell a simulator what was applied. In production nothing here does anything.
 //!
 //! Replicas are compared while they run: each digests its whole state after the same entries. A
 //! batch that contains such an entry ends with it. A digest reads everything, so these entries lie
@@ -6,9 +6,11 @@
 
 use std::time::Duration;
 
-use crate::event::Event;
+use crate::event::{Event, SqlVersion};
+use crate::proto::store::sql_command::Action;
 use crate::proto::store::{Command, LeaseTimeLeft, LogId, Membership, command::Body};
-use crate::state::{Response, State, SystemResponse};
+use crate::runtime;
+use crate::state::{Batch, Response, State, StateError, SystemResponse};
 
 /// The least number of entries between two digests.
 const LEAST_STEP: u64 = 64;
@@ -78,6 +80,52 @@ pub(super) fn of_entry(
         _ => Vec::new(),
     };
     configured.into_iter().chain(token).chain(leases).collect()
+}
+
+/// The database that an SQL command names, as the batch has it now. `None` for other commands, and
+/// without a simulator.
+pub(super) fn sql_version(
+    batch: &Batch<'_>,
+    command: Option<&Command>,
+) -> Result<Option<SqlVersion>, StateError> {
+    let found = match command.and_then(|command| command.body.as_ref()) {
+        Some(Body::Sql(sql)) if runtime::is_observed() => batch.sql_database(&sql.database)?,
+        _ => None,
+    };
+    Ok(found.map(|found| SqlVersion {
+        database: found.id,
+        version: found.version,
+        pages: found.pages,
+    }))
+}
+
+/// The event of an entry that changes pages of an SQL database.
+pub(super) fn of_sql(
+    id: LogId,
+    command: Option<&Command>,
+    response: &Response,
+    (before, after): (SqlVersion, SqlVersion),
+) -> Option<Event> {
+    let Body::Sql(sql) = command?.body.as_ref()? else {
+        return None;
+    };
+    let Action::Change(change) = sql.action.as_ref()? else {
+        return None;
+    };
+    Some(Event::SqlChanged {
+        at: (id.term, id.index),
+        change: change.id,
+        named: SqlVersion {
+            database: change.database_id,
+            version: change.base,
+            pages: change.pages,
+        },
+        part: change.part,
+        is_last: !change.more,
+        before,
+        after,
+        is_refused: matches!(response, Response::Rejected(_)),
+    })
 }
 
 /// The events about the state after a batch. A state that cannot be read is not compared.

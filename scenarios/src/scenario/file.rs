@@ -8,13 +8,15 @@ use std::time::Duration;
 use quorate_sim::faults::{Kind, Targets};
 use toml::de::{DeTable, DeValue};
 
-use super::{Listed, Scenario, Target};
+use super::{Expect, Listed, Scenario, Target};
 use crate::museum;
 
 /// The most machines of a cluster, with those in reserve.
 const MOST_MACHINES: u16 = 12;
 /// The shortest time that a file can state.
 const MILLISECOND: Duration = Duration::from_millis(1);
+/// The longest pause of the clients of SQL.
+const SECOND: Duration = Duration::from_secs(1);
 /// The longest phase of a run.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -137,6 +139,13 @@ impl Scenario {
         within("workload.clients", self.workload.clients, 1..=1_000)?;
         within("workload.registers", self.workload.registers, 1..=100_000)?;
         within("workload.pause", self.workload.pause, MILLISECOND..=DAY)?;
+        within("sql.percent", self.sql.percent, 1..=100)?;
+        within("sql.clients", self.sql.clients, 1..=30)?;
+        within("sql.pause", self.sql.pause, MILLISECOND..=SECOND)?;
+        if !self.sql.workloads.is_empty() && self.expect == Expect::Refusal {
+            let why = "is not allowed where the cluster has to refuse every request";
+            return Err(wrong("sql.workloads", why));
+        }
         within("faults.rounds", faults.rounds, 1..=100)?;
         within("faults.faultless", faults.faultless.unwrap_or(1), 1..=100)?;
         within("faults.every", faults.every, MILLISECOND..=DAY)?;

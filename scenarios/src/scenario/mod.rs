@@ -2,12 +2,13 @@
 //!
 //! `faults.rs` has the drawn and the listed faults. `file.rs` reads, checks and writes a file.
 //! `overrides.rs` has what a command line may change, and `time.rs` the form of durations.
-//! `processes.rs` says what the world of real processes can run.
+//! `processes.rs` says what the world of real processes can run. `sql.rs` has the clients of SQL.
 
 mod faults;
 mod file;
 mod overrides;
 mod processes;
+mod sql;
 mod time;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use self::faults::{Faults, Listed, Target};
 pub use self::file::Refusal;
 pub use self::overrides::Overrides;
+pub use self::sql::{Sql, SqlWorkload};
 pub use self::time::parse_duration;
 
 use crate::engine::EngineName;
@@ -72,6 +74,9 @@ pub struct Scenario {
     /// What the clients do.
     #[serde(default)]
     pub workload: Workload,
+    /// What the clients of SQL do meanwhile.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sql: Sql,
     /// The faults that the seed draws.
     #[serde(default)]
     pub faults: Faults,
@@ -255,6 +260,7 @@ impl Scenario {
         options.standbys = cluster.standbys.map_or(options.standbys, usize::from);
         options.draw_distance(cluster.round_trip, cluster.sync, seed);
         options.kubernetes = cluster.kubernetes;
+        options.sql = self.sql.is_drawn(seed);
         options.domains = cluster.domains.unwrap_or(options.domains);
         options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);
         options.buggify = faults.points.unwrap_or(options.buggify);

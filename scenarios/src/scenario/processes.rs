@@ -3,11 +3,12 @@
 use quorate_sim::faults::Kind;
 
 use super::file::{Wrong, line_of, wrong};
-use super::{Expect, Listed, Refusal, Scenario, Target};
+use super::{Expect, Listed, Refusal, Scenario, Sql, Target};
 use crate::processes::KINDS;
 
 impl Scenario {
-    /// This scenario for the world of real processes. A swarm then draws only what that world has.
+    /// This scenario for the world of real processes. A swarm then draws only what that world has,
+    /// and SQL is left out if only some seeds have it.
     /// `text` is the scenario's file, if its lines still describe the scenario.
     ///
     /// # Errors
@@ -21,6 +22,9 @@ impl Scenario {
         if faults.swarm {
             let lacking = Kind::all().filter(|kind| !KINDS.contains(kind));
             faults.except.extend(lacking);
+        }
+        if scenario.sql.percent < 100 {
+            scenario.sql = Sql::default();
         }
         match scenario.check_for_processes() {
             Ok(()) => Ok(scenario),
@@ -52,6 +56,7 @@ impl Scenario {
             ("cluster.standbys", cluster.standbys.is_some()),
             ("cluster.keep", cluster.keep.is_some()),
             ("cluster.kubernetes", cluster.kubernetes),
+            ("sql.workloads", !self.sql.workloads.is_empty()),
             ("faults.points", self.faults.points != Some(false)),
         ];
         match settings.into_iter().find(|(_, is_set)| *is_set) {

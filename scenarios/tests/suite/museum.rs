@@ -49,7 +49,7 @@ fn collect(folder: &Path, names: &mut Vec<String>) {
 fn list_has_the_bugs_of_the_sources_and_each_has_one_place() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
     let mut planted = Vec::new();
-    for folder in ["src", "base/src", "store/src"] {
+    for folder in ["src", "base/src", "sql/src", "store/src"] {
         collect(&core.join(folder), &mut planted);
     }
     planted.sort();

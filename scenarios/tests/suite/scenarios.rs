@@ -135,7 +135,15 @@ fn node_that_does_not_serve_without_an_excuse_violates_progress() {
 
 /// Together these have crashes, cuts, changes of members, replaced machines, disks that lie, and
 /// swarms.
-const REPEATED: [&str; 6] = ["crash", "partitions", "roles", "damage", "rot", "swarm"];
+const REPEATED: [&str; 7] = [
+    "crash",
+    "partitions",
+    "roles",
+    "damage",
+    "rot",
+    "swarm",
+    "sql",
+];
 
 fn runs_repeat(world: EngineName) {
     let shorter = Overrides {

@@ -76,7 +76,8 @@ impl Rescue {
 /// A lease of so many seconds does not expire in a run.
 const LASTING: i64 = 10_000;
 
-/// The revision of a store, and what it holds that cannot expire: keys, leases, users and roles.
+/// The revision of a store, and what it holds that cannot expire: keys, leases, users, roles and
+/// SQL databases.
 struct Contents {
     revision: i64,
     values: BTreeMap<String, String>,
@@ -166,6 +167,7 @@ impl<E: Engine> Cluster<'_, E> {
             for name in auth.role_names() {
                 values.insert(format!("role {name}"), format!("{:?}", auth.role(name)));
             }
+            values.extend(super::sql::contents(&readers)?);
             Some(Contents { revision, values })
         });
         read.ok().flatten().ok_or(format!("{host} cannot be read"))

@@ -208,6 +208,7 @@ impl<E: Engine> Cluster<'_, E> {
             standbys: self.options.standbys,
             failure_domain: String::new(),
             kubernetes: false,
+            sql: false,
         };
         let mut config = config(INTRUDERS, &settings);
         config.data_dir = format!("/{name}").into();

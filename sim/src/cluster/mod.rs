@@ -13,6 +13,7 @@
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
 //! `void_lines` tries lines that must admit nobody. `kubernetes` runs the supervisor over the
 //! programs of `pretended`. `upgrade` makes a node count as an older one.
+//! `sql` has the SQL port and the operator's commands.
 
 mod difference;
 mod disaster;
@@ -29,6 +30,7 @@ mod reporting;
 mod requests;
 mod rotation;
 mod service;
+mod sql;
 mod upgrade;
 mod view;
 mod void_lines;
@@ -43,6 +45,7 @@ pub use self::disaster::Disaster;
 pub use self::handles::{Cut, NodeHandle};
 pub(crate) use self::requests::channel_to;
 pub use self::requests::{Failure, client_address, client_channel};
+pub use self::sql::{Errand, SqlPort};
 
 use self::intruding::Intruders;
 use self::isolation::Isolation;
@@ -94,6 +97,7 @@ pub struct Cluster<'world, E: Engine> {
     outages: Vec<(Duration, Outage)>,
     probing: Option<Probing>,
     isolation: Isolation,
+    sql: sql::Duties,
 }
 
 /// Makes a world with a cluster, waits until the cluster has formed, and gives it to `body`.
@@ -137,6 +141,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 timing,
                 standbys: options.standbys,
                 kubernetes: options.kubernetes,
+                sql: options.sql,
                 failure_domain: options.failure_domain(host),
             };
             world.plug(
@@ -190,6 +195,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             outages: Vec::new(),
             probing: None,
             isolation: Isolation::default(),
+            sql: sql::Duties::default(),
         }
     }
 
@@ -346,6 +352,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     fn tend(&mut self, deadline: Duration) -> Duration {
         self.drive_changes();
         self.probe();
+        self.send_errand();
         let left = deadline.saturating_sub(self.world.now());
         if self.changes.is_empty() && self.rotation.is_none() && self.probing.is_none() {
             left

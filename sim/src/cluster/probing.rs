@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::join;
 use quorate::node::NodeHandle;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
@@ -164,7 +165,9 @@ impl<E: Engine> Cluster<'_, E> {
                 for host in due {
                     let node = self.inner(host).as_ref().map(Arc::downgrade);
                     let request = write_and_read(host, node.unwrap_or_default(), bound);
-                    let answer = self.world.spawn(host, request);
+                    let sql = self.sql.probe(host, bound);
+                    let both = async { join(request, sql).await == (true, true) };
+                    let answer = self.world.spawn(host, both);
                     probing.in_flight.push((host, now + bound, answer));
                 }
             }

@@ -118,18 +118,6 @@ impl<E: Engine> Cluster<'_, E> {
         ended.ok_or(Failure::Unknown)
     }
 
-    /// Starts a task with the parts of a node, if the node is up. It ends with its machine.
-    pub fn spawn_on<F: Future<Output = ()> + Send + 'static>(
-        &mut self,
-        number: u16,
-        task: impl FnOnce(Arc<NodeHandle>) -> F,
-    ) {
-        let host = HostId::new(number);
-        if let Some(inner) = self.inner(host) {
-            drop(self.world.spawn(host, task(inner)));
-        }
-    }
-
     /// Runs a task with a node's replica to its end.
     ///
     /// # Errors

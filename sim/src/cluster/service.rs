@@ -13,7 +13,7 @@ use quorate::etcd::ApiSettings;
 use quorate::join::JoinLine;
 use quorate::kubernetes::Ending;
 use quorate::membership::Policy;
-use quorate::node::config::{ClientAccess, NodeConfig, Retention, SqlConfig};
+use quorate::node::config::{ClientAccess, NodeConfig, Retention};
 use quorate::node::{Invitation, Node, NodeError, NodeHandle, Wipe, join};
 use quorate::proto::join::RoleWanted;
 use quorate::raft::config::Timing;
@@ -104,6 +104,7 @@ pub(super) struct Settings {
     pub(super) timing: Timing,
     pub(super) standbys: usize,
     pub(super) kubernetes: bool,
+    pub(super) sql: bool,
     pub(super) failure_domain: String,
 }
 
@@ -241,7 +242,7 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         name: host.to_string(),
         listen_client: format!("{}:{CLIENT_PORT}", host.ip()),
         listen_metrics: Vec::new(),
-        sql: SqlConfig::default(),
+        sql: super::sql::config(host, settings.sql),
         listen_peer: peer_address.clone(),
         advertise_peer: vec![peer_address],
         find_address: None,

@@ -61,6 +61,7 @@ impl<E: Engine> Cluster<'_, E> {
             standbys: self.options.standbys,
             failure_domain: String::new(),
             kubernetes: false,
+            sql: false,
         };
         let config = config(INTRUDERS, &settings);
         self.start_intruders();

@@ -26,6 +26,12 @@
 //! | a removed member is not served | ours | `removed_refused.rs` |
 //! | a lease does not expire early | etcd's leases | `lease_lives.rs` |
 //! | a leader's decision takes effect only in its own term | ours | `own_term.rs` |
+//! | a change of pages has the same effect on all nodes | ours | `sql_same_effect.rs` |
+//! | a change of pages is applied only on the version that it names | ours | `sql_named_version.rs` |
+//! | no result of SQL rests on an uncommitted change | ours | `sql_shown_committed.rs` |
+//! | one transaction at a time has the write turn of a database | ours | `sql_one_turn.rs` |
+//!
+//! `core/docs/sql.md` lists all invariants of SQL, also those that the rows about Raft cover.
 //!
 //! `liveness.rs` has the properties that only all nodes together can show after the heal. For
 //! example, a node that was cut off while members changed has to rejoin.
@@ -51,6 +57,10 @@ mod removed_refused;
 mod revision_order;
 mod roles_match;
 mod safe_configuration;
+mod sql_named_version;
+mod sql_one_turn;
+mod sql_same_effect;
+mod sql_shown_committed;
 mod states_equal;
 mod token_once;
 mod violation;
@@ -125,6 +135,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<removed_refused::RemovedRefused>::default(),
         Box::<lease_lives::LeaseLives>::default(),
         Box::<own_term::OwnTerm>::default(),
+        Box::<sql_same_effect::SqlSameEffect>::default(),
+        Box::<sql_named_version::SqlNamedVersion>::default(),
+        Box::<sql_shown_committed::SqlShownCommitted>::default(),
+        Box::<sql_one_turn::SqlOneTurn>::default(),
     ]
 }
 
@@ -315,6 +329,15 @@ pub(crate) fn kind(event: &Event) -> &'static str {
         Event::LeaseGranted { .. } => "lease-granted",
         Event::LeaseRevoked { .. } => "lease-revoked",
         Event::LeaseCheckpointed { .. } => "lease-checkpointed",
+        Event::SqlChanged {
+            is_refused: true, ..
+        } => "sql-refused",
+        Event::SqlChanged { is_last: false, .. } => "sql-staged",
+        Event::SqlChanged { before, after, .. } if after.pages < before.pages => "sql-shrunk",
+        Event::SqlChanged { .. } => "sql-changed",
+        Event::SqlTurnTaken { .. } => "sql-turn-taken",
+        Event::SqlTurnUsed { .. } => "sql-turn-used",
+        Event::SqlShown { .. } => "sql-shown",
         Event::Digested { .. } => "digested",
         Event::RemovedNodeRefused { .. } => "removed-node-refused",
         Event::CallAccepted { .. } => "call-accepted",
@@ -329,6 +352,28 @@ pub(super) fn flushed(last: EntryId) -> Event {
         last,
         after: 0,
         entries: Vec::new(),
+    }
+}
+
+/// A part of change 7, which names version 10 and three pages, for tests. `versions` are those
+/// before and after it. It counts as refused if it is the last part and they are equal.
+#[cfg(test)]
+pub(super) fn sql_part(at: EntryId, (part, is_last): (u32, bool), versions: [u64; 2]) -> Event {
+    let [named, before, after] =
+        [10, versions[0], versions[1]].map(|version| quorate::event::SqlVersion {
+            database: 1,
+            version,
+            pages: 3,
+        });
+    Event::SqlChanged {
+        at,
+        change: 7,
+        named,
+        part,
+        is_last,
+        before,
+        after,
+        is_refused: is_last && before == after,
     }
 }
 

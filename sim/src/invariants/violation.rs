@@ -271,6 +271,44 @@ pub enum Violation {
         /// For how long the lease was granted.
         ttl: Duration,
     },
+    /// A change of pages had another effect on one node than on another.
+    #[error("same effect of SQL: entry {index} had other effects on {first} and {second}")]
+    SqlEffectsDiffer {
+        /// The index of the entry.
+        index: u64,
+        /// The machine that applied it first.
+        first: HostId,
+        /// The machine with another effect.
+        second: HostId,
+    },
+    /// A change of pages did not lead from the version that it names to the next one.
+    #[error("named version of SQL: entry {index} {why}")]
+    SqlWrongVersion {
+        /// The index of the entry.
+        index: u64,
+        /// The mistake.
+        why: String,
+    },
+    /// A client got results that rest on a change which no node has applied.
+    #[error(
+        "committed results of SQL: a response rests on change {change:x}, which no node has applied"
+    )]
+    SqlShownEarly {
+        /// The id of the change.
+        change: u64,
+    },
+    /// A transaction handed in its changes after another one had got the write turn.
+    #[error(
+        "one turn of SQL: turn {turn} of database {database:x} was used after turn {newest:?} was taken"
+    )]
+    SqlTwoTurns {
+        /// The id of the database.
+        database: u64,
+        /// The turn that was used.
+        turn: u64,
+        /// The turn that was taken last.
+        newest: Option<u64>,
+    },
     /// A node accepted a call of a member that it knew to be removed.
     #[error(
         "removed not served: {host} let a call of node {node:x} in, which it knew to be removed"

@@ -2,7 +2,7 @@
 //! linked only once for them.
 //!
 //! Most tests run over both engines. `cluster`, `members`, `leases`, `watches`, `faults`,
-//! `timing`, `leaderless`, `intruders`, `damage` and `sql` test whole clusters. `determinism`
+//! `timing`, `leaderless`, `intruders` and `damage` test whole clusters. `determinism`
 //! repeats runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
 //! `kubernetes` tests the supervisor of Kubernetes.
 //! `upgrade` restarts the nodes in turn, with mixed feature levels.
@@ -40,7 +40,6 @@ mod kubernetes;
 mod leaderless;
 mod leases;
 mod members;
-mod sql;
 mod timing;
 mod upgrade;
 mod watches;

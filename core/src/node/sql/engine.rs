@@ -6,7 +6,7 @@ use crate::metrics::Counter;
 use crate::proto::store::{SqlChange, SqlCommand, command::Body, sql_command::Action};
 use crate::raft::proposer::ProposeError;
 use crate::raft::replica::Replica;
-use crate::runtime;
+use crate::runtime::{self, fails};
 use crate::sql::{Limits, SqlError};
 use crate::state::reader_pool::Readers;
 use crate::state::{Rejection, Response, SqlView};
@@ -87,7 +87,18 @@ impl Engine {
             database: name.to_owned(),
             action: Some(action),
         });
-        match Box::pin(self.replica.command(command)).await {
+        let response = if fails!("buggify/sql.not-proposed") {
+            Err(ProposeError::Overloaded)
+        } else if fails!("buggify/sql.proposal-timed-out") {
+            let replica = Arc::clone(&self.replica);
+            runtime::spawn_detached(Box::pin(async move {
+                let _ = replica.command(command).await;
+            }));
+            Err(ProposeError::Unknown)
+        } else {
+            Box::pin(self.replica.command(command)).await
+        };
+        match response {
             Ok(Response::Rejected(why @ Rejection::SqlOutdated)) => Err(SqlError::unavailable(why)),
             Ok(Response::Rejected(why)) => Err(SqlError::fatal("REFUSED", why)),
             Ok(_) => Ok(()),

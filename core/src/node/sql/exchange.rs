@@ -11,7 +11,8 @@ use std::sync::Arc;
 use super::engine::{Engine, OUTCOME_UNKNOWN, not_committed};
 use super::streams::{Stream, Transaction};
 use super::writer::{Base, Ticket};
-use crate::runtime::{self, Instant};
+use crate::event::Event;
+use crate::runtime::{self, Instant, planted};
 use crate::sql::hrana::{self, Batch, BatchResult, Request, Response, Rows, Source, Statement};
 use crate::sql::script::{self, Intent};
 use crate::sql::{Interrupter, Layer, Mode, Pages, Session, SqlError};
@@ -38,6 +39,8 @@ pub(super) struct Exchange<'a> {
     has_had_turn: bool,
     /// The number of transactions that this request has committed.
     commits: usize,
+    /// The newest change that the results rest on and that was not applied when they were made.
+    rests_on: Option<u64>,
     /// The bytes that the response may still take.
     pub(super) room: usize,
     deadline: Instant,
@@ -53,6 +56,7 @@ impl<'a> Exchange<'a> {
             seen,
             has_had_turn: false,
             commits: 0,
+            rests_on: None,
             room: RESPONSE_BYTES,
             is_closed: false,
         }
@@ -81,7 +85,10 @@ impl<'a> Exchange<'a> {
         }
         let open = self.stream.transaction.as_mut();
         let ticket = open.and_then(|open| open.ticket.take());
-        honoured(ticket).await?;
+        honoured(ticket.filter(|_| !planted!("bug/sql.read-from-uncommitted-group"))).await?;
+        if let Some(change) = self.rests_on {
+            runtime::observe(|| Event::SqlShown { change });
+        }
         Ok(outcomes)
     }
 
@@ -282,6 +289,7 @@ impl<'a> Exchange<'a> {
                 (Some(turn), base)
             }
         };
+        self.rests_on = ticket.as_ref().map(|it| it.change).or(self.rests_on);
         if let Some(session) = &mut self.stream.session {
             session.begin(pages, mode);
         }
@@ -379,7 +387,15 @@ impl<'a> Exchange<'a> {
         let Some((turn, layer)) = turn.zip(layer) else {
             return honoured(ticket).await;
         };
-        turn.commit(layer)?.outcome().await?;
+        let ticket = turn.commit(layer)?;
+        self.rests_on = Some(ticket.change);
+        if !planted!("bug/sql.commit-acknowledged-when-proposed")
+            && let Err(mut error) = ticket.outcome().await
+        {
+            self.rests_on = None;
+            error.is_fatal &= !planted!("bug/sql.cache-kept-after-refusal");
+            return Err(error);
+        }
         self.stream.transaction_id = None;
         self.commits += 1;
         self.engine.commits.increment();

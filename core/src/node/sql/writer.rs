@@ -15,8 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OwnedMutexGuard;
 
 use super::engine::{Engine, not_committed};
+use crate::event::Event;
 use crate::proto::store::SqlDatabase;
-use crate::runtime::{self, watch};
+use crate::runtime::{self, fault_point, planted, watch};
 use crate::sql::{Layer, Pages, SqlError, Stack, patch};
 use crate::state::SqlView;
 
@@ -47,6 +48,8 @@ struct Queue {
     /// Counts how often the groups were given up. A turn of an earlier count cannot commit.
     resets: u64,
     is_taken: bool,
+    /// Counts the turns.
+    turns: u64,
 }
 
 struct Group {
@@ -56,12 +59,17 @@ struct Group {
 }
 
 /// Waits for the outcome of a group.
-pub(super) struct Ticket(watch::Receiver<Outcome>);
+pub(super) struct Ticket {
+    /// The id of the group's change.
+    pub(super) change: u64,
+    outcome: watch::Receiver<Outcome>,
+}
 
 /// The right to run the next transaction. Dropping it passes it on.
 pub(super) struct Turn {
     writer: Arc<Writer>,
     resets: u64,
+    number: u64,
     _guard: OwnedMutexGuard<()>,
 }
 
@@ -70,8 +78,8 @@ pub(super) type Base = (Arc<dyn Pages>, Option<Ticket>);
 
 impl Ticket {
     pub(super) async fn outcome(mut self) -> Result<(), SqlError> {
-        let _ = self.0.wait_for(Option::is_some).await;
-        let outcome = self.0.borrow().clone();
+        let _ = self.outcome.wait_for(Option::is_some).await;
+        let outcome = self.outcome.borrow().clone();
         // Only a node that stops drops a group without an outcome.
         let unknown = || SqlError::fatal(super::engine::OUTCOME_UNKNOWN, "the node stops");
         outcome.unwrap_or_else(|| Err(unknown()))
@@ -88,7 +96,10 @@ impl Group {
     }
 
     fn ticket(&self) -> Ticket {
-        Ticket(self.outcome.subscribe())
+        Ticket {
+            change: self.id,
+            outcome: self.outcome.subscribe(),
+        }
     }
 
     fn end(self, outcome: Result<(), SqlError>) {
@@ -155,7 +166,11 @@ impl Writer {
         self: Arc<Self>,
         seen: &SqlDatabase,
     ) -> Result<(Turn, Base), SqlError> {
-        let guard = Arc::clone(&self.turn).lock_owned().await;
+        let turn = match planted!("bug/sql.turn-passed-on-early") {
+            true => Arc::default(),
+            false => Arc::clone(&self.turn),
+        };
+        let guard = turn.lock_owned().await;
         let full = {
             let queue = self.queue();
             let waiting = queue.waiting.as_ref();
@@ -165,15 +180,21 @@ impl Writer {
         if let Some(full) = full {
             let _ = full.outcome().await;
         }
-        let (resets, tip) = {
+        let (resets, number, tip) = {
             let mut queue = self.queue();
             let tip = queue.tip(seen)?;
             queue.is_taken = true;
-            (queue.resets, tip)
+            queue.turns += 1;
+            (queue.resets, queue.turns, tip)
         };
+        runtime::observe(|| Event::SqlTurnTaken {
+            database: self.database_id,
+            turn: number,
+        });
         let turn = Turn {
             writer: Arc::clone(&self),
             resets,
+            number,
             _guard: guard,
         };
         if let Some(base) = tip {
@@ -190,13 +211,14 @@ impl Writer {
     async fn fly(self: Arc<Self>, mut view: Arc<SqlView>, mut id: u64, mut layer: Arc<Layer>) {
         loop {
             let outcome = self.propose(view, id, layer).await;
-            let after = match outcome {
-                Ok(()) => self.view().await.ok(),
-                Err(_) => None,
+            let fits_anyway = planted!("bug/sql.group-outlives-its-base");
+            let after = match outcome.is_ok() || fits_anyway {
+                true => self.view().await.ok(),
+                false => None,
             };
             let mut queue = self.queue();
             // The waiting group fits only if no other change has followed this one.
-            queue.view = after.filter(|after| after.database().change_id == id);
+            queue.view = after.filter(|after| after.database().change_id == id || fits_anyway);
             if let Some(landed) = queue.flying.take() {
                 landed.end(outcome);
             }
@@ -229,6 +251,7 @@ impl Writer {
         };
         // One part at a time, so that SQL takes little of the room for proposals.
         for part in parts? {
+            fault_point!("buggify/sql.part-made");
             self.engine.propose_part(&self.name, part).await?;
         }
         Ok(())
@@ -241,6 +264,10 @@ impl Turn {
     /// # Errors
     /// When the base of the transaction was given up.
     pub(super) fn commit(self, layer: Layer) -> Result<Ticket, SqlError> {
+        runtime::observe(|| Event::SqlTurnUsed {
+            database: self.writer.database_id,
+            turn: self.number,
+        });
         let mut queue = self.writer.queue();
         let view = queue.view.clone().filter(|_| queue.resets == self.resets);
         let view = view.ok_or_else(not_committed)?;

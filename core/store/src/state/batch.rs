@@ -24,7 +24,7 @@ use super::{State, auth_tables, cluster_tables, command, compact, lease, validat
 use crate::ids::{LeaseId, Revision};
 use crate::proto::etcdserverpb::{CompactionResponse, ResponseHeader};
 use crate::proto::mvccpb::Event;
-use crate::proto::store::{Caller, Command, LogId, Membership, Target, command::Body};
+use crate::proto::store::{Caller, Command, LogId, Membership, SqlDatabase, Target, command::Body};
 use crate::storage::sqlite::DatabaseConnection;
 
 /// The durability of a commit.
@@ -188,6 +188,11 @@ impl<'s> Batch<'s> {
     /// The cluster's own tables, with the entries of this batch.
     pub fn roster(&self) -> Result<Roster, StateError> {
         Roster::read(self.connection, self.counters)
+    }
+
+    /// The SQL database of this name, with the entries of this batch.
+    pub fn sql_database(&self, name: &str) -> Result<Option<SqlDatabase>, StateError> {
+        Ok(quorate_sql::store::database(self.connection, name)?)
     }
 
     /// Whether members, tokens, trusted CAs or the epoch may have changed.

@@ -1,0 +1,252 @@
+//! A client, which runs transactions and asks for unknown outcomes.
+//!
+//! It keeps its stream for many transactions, and with it the page cache of its session. It mostly
+//! stays at its node, also on the wrong side of a cut.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::runtime;
+use quorate_jepsen_style::history::Value;
+use quorate_jepsen_style::random::Random;
+use quorate_sim::cluster::SqlPort;
+
+use super::record::{Call, Clock, Error, NOT_SENT, Recorder, Statement, WITHDRAWN};
+use super::stream::{Head, Stream};
+use super::transaction::{Style, Transaction, ballast};
+use crate::scenario::{Sql, SqlWorkload};
+
+/// More bytes than one part of a change holds in production.
+const LARGE_BYTES: u64 = 560_000;
+
+pub(super) struct Client {
+    recorder: Arc<Recorder>,
+    clock: Clock,
+    ports: Vec<SqlPort>,
+    stream: Stream,
+    random: Random,
+    process: u32,
+    /// A transaction id that the next call uses again, or asks for.
+    earlier_id: Option<u32>,
+}
+
+impl Client {
+    pub(super) fn new(
+        recorder: Arc<Recorder>,
+        clock: Clock,
+        ports: Vec<SqlPort>,
+        stream: Stream,
+        random: Random,
+    ) -> Self {
+        Self {
+            process: recorder.process(),
+            recorder,
+            clock,
+            ports,
+            stream,
+            random,
+            earlier_id: None,
+        }
+    }
+
+    /// Makes calls until the calm has lasted for `calm_for`.
+    pub(super) async fn work(mut self, settings: Sql, calm_for: Duration) {
+        let mut end = runtime::now() + calm_for;
+        loop {
+            if !self.recorder.calm.has_begun() {
+                end = runtime::now() + calm_for;
+            } else if runtime::now() >= end {
+                return;
+            }
+            // The clients begin together, so that they wait for the turn and share log entries.
+            if !self.one_in(3) {
+                runtime::next_round(settings.pause * settings.clients * 3 / 2).await;
+            }
+            runtime::sleep(Duration::from_micros(self.random.below(10_000))).await;
+            let Some(left) = self.recorder.state().draws_left.checked_sub(1) else {
+                continue;
+            };
+            self.recorder.state().draws_left = left;
+            let workload = self.random.among(&settings.workloads).copied();
+            Box::pin(self.call(workload.expect("a run with SQL has a workload"))).await;
+        }
+    }
+
+    /// Writes and reads in each workload, and then reads the whole database. Each transaction is
+    /// repeated until it succeeds, but all together take no longer than `bound`.
+    pub(super) async fn audit(mut self, workloads: &[SqlWorkload], bound: Duration) {
+        let deadline = runtime::now() + bound;
+        let drawn = workloads.iter().flat_map(|it| [(*it, true), (*it, false)]);
+        for drawn in Vec::from_iter(drawn.map(Some).chain([None])) {
+            loop {
+                let call = self.begin();
+                let transaction = match drawn {
+                    Some((workload, writes)) => {
+                        Transaction::draw(workload, writes, call.number(), &mut self.random)
+                    }
+                    None => Transaction::audit(),
+                };
+                if self.transact(call, transaction).await {
+                    break;
+                }
+                if runtime::now() >= deadline {
+                    return;
+                }
+                runtime::sleep(Duration::from_millis(200)).await;
+            }
+        }
+    }
+
+    async fn call(&mut self, workload: SqlWorkload) {
+        let mut call = self.begin();
+        let (number, earlier_id) = (call.number(), self.earlier_id.take());
+        if let Some(id) = earlier_id.filter(|_| self.one_in(2)) {
+            (call.operation.function, call.id) = ("outcome".into(), Some(id));
+            call.operation.input = i64::from(id).into();
+            let committed = self.stream.outcome(id).await;
+            self.end(call, committed.map(Value::from), false);
+            return;
+        }
+        let writes = earlier_id.is_some() || self.random.below(5) < 3;
+        let mut transaction = Transaction::draw(workload, writes, number, &mut self.random);
+        if writes && transaction.style != Style::Single && self.one_in(20) {
+            let is_large = std::mem::take(&mut self.recorder.state().has_large);
+            let large = is_large.then(|| ballast(number, LARGE_BYTES));
+            transaction.statements.extend(large);
+        }
+        call.id = earlier_id.or_else(|| (writes && self.one_in(3)).then_some(number));
+        call.is_stale = !writes && self.one_in(3);
+        self.transact(call, transaction).await;
+    }
+
+    fn begin(&self) -> Call {
+        Call::new(self.process, "", self.recorder.moment(self.clock))
+    }
+
+    /// Runs a transaction and records it. Returns whether it has succeeded.
+    async fn transact(&mut self, mut call: Call, transaction: Transaction) -> bool {
+        let function = match (transaction.function, call.is_stale) {
+            ("txn", true) => "stale-txn",
+            ("read", true) => "stale-read",
+            (function, _) => function,
+        };
+        (call.operation.function, call.writes) = (function.into(), transaction.writes);
+        call.operation.input = transaction.input.clone();
+        // A stream is stale always or never, and an unused id would stay with its stream.
+        let has_own_stream = call.is_stale || call.id.is_some();
+        let closes = has_own_stream || self.one_in(8);
+        let kept = has_own_stream.then(|| self.take_stream());
+        let mut has_ended = false;
+        let sent = self.send(&mut call, &transaction, closes, &mut has_ended);
+        let result = Box::pin(sent).await.map(|()| transaction.output(&call));
+        if let Some(mut kept) = kept {
+            kept.port = self.stream.port.clone();
+            self.stream = kept;
+        }
+        let is_ok = result.is_ok();
+        self.end(call, result, transaction.writes && has_ended);
+        is_ok
+    }
+
+    /// Sends the requests of a transaction. `has_ended` is set before the request that commits.
+    async fn send(
+        &mut self,
+        call: &mut Call,
+        transaction: &Transaction,
+        closes: bool,
+        has_ended: &mut bool,
+    ) -> Result<(), Error> {
+        // A plain BEGIN takes the write turn, also if nothing is written.
+        let begin = match transaction.writes || self.one_in(2) && transaction.function != "audit" {
+            true => "BEGIN",
+            false => "BEGIN TRANSACTION READONLY",
+        };
+        let statements = &transaction.statements[..];
+        let (before, rest, after) = match transaction.style {
+            Style::Single => (None, statements.to_vec(), None),
+            Style::OneShot => (Some(begin), statements.to_vec(), Some("COMMIT")),
+            Style::Interactive => {
+                for (place, statement) in statements.chunks(1).enumerate() {
+                    let before = (place == 0).then_some(begin);
+                    self.request(call, (before, statement, None), false).await?;
+                    self.wander();
+                }
+                if self.one_in(40) {
+                    self.take_stream();
+                    return Err(Error::new(WITHDRAWN, "the client went away"));
+                }
+                let Some(rest) = transaction.decide(call).filter(|_| !self.one_in(12)) else {
+                    let rollback = (None, &[][..], Some("ROLLBACK"));
+                    self.request(call, rollback, closes).await?;
+                    return Err(Error::new(WITHDRAWN, "the client rolled back"));
+                };
+                (None, rest, Some("COMMIT"))
+            }
+        };
+        *has_ended = true;
+        self.request(call, (before, &rest[..], after), closes).await
+    }
+
+    /// Sends statements between those that begin and end a transaction, and notes their results.
+    async fn request(
+        &mut self,
+        call: &mut Call,
+        (before, statements, after): (Option<&str>, &[String], Option<&str>),
+        closes: bool,
+    ) -> Result<(), Error> {
+        let mut all = Vec::from_iter(before.map(str::to_owned));
+        all.extend_from_slice(statements);
+        all.extend(after.map(str::to_owned));
+        let head = Head {
+            is_stale: call.is_stale,
+            id: call.id,
+            closes,
+        };
+        let response = self.stream.batch(&all, head).await;
+        let results = response.as_deref().unwrap_or_default();
+        for (place, sql) in (usize::from(before.is_some())..).zip(statements) {
+            let result = results.get(place).cloned();
+            call.statements.push(Statement {
+                sql: sql.clone(),
+                result: result.map(|result| result.map_err(|error| error.code)),
+            });
+        }
+        response?.into_iter().try_for_each(|it| it.map(drop))
+    }
+
+    fn end(&mut self, mut call: Call, result: Result<Value, Error>, may_commit: bool) {
+        let ended = (self.recorder.moment(self.clock), self.stream.port.host);
+        call.end(ended, result, may_commit);
+        // An id is used until its outcome is known, and sometimes once more.
+        let is_in_doubt = call.error.is_some() && call.told().is_none();
+        self.earlier_id = call.id.filter(|_| is_in_doubt || self.one_in(5));
+        match &call.error {
+            Some(error) if error.code == NOT_SENT || self.recorder.calm.has_begun() => {
+                self.move_on();
+            }
+            _ => self.wander(),
+        }
+        self.recorder.keep(call, &mut self.process);
+    }
+
+    /// Begins a new stream, and returns the old one.
+    fn take_stream(&mut self) -> Stream {
+        let new = self.stream.fork();
+        std::mem::replace(&mut self.stream, new)
+    }
+
+    fn wander(&mut self) {
+        if self.one_in(16) {
+            self.move_on();
+        }
+    }
+
+    fn move_on(&mut self) {
+        let port = self.random.among(&self.ports);
+        self.stream.port = port.expect("a cluster has a node").clone();
+    }
+
+    fn one_in(&mut self, number: u64) -> bool {
+        self.random.below(number) == 0
+    }
+}

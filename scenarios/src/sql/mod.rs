@@ -1,0 +1,124 @@
+//! Clients of SQL, which run beside the clients of keys in a simulated world.
+//!
+//! Lists and accounts share one database. Each transaction that writes also adds a row to the table
+//! `journal`, and each transaction first learns the journal's length. So the journal at the end of
+//! a run is the order of all commits, and every response names its place in that order.
+//!
+//! No statement calls `random()`: all simulations of a process share SQLite's generator.
+//!
+//! | file | noun |
+//! |---|---|
+//! | `transaction` | the tables, and the transactions that the seed draws |
+//! | `stream` | libSQL's protocol, as a client speaks it |
+//! | `client` | a client, which runs transactions and asks for unknown outcomes |
+//! | `operator` | creates and drops other databases meanwhile |
+//! | `record` | the [`Record`] of all calls |
+//! | `judge` | the verdict: errors, isolation, and the order of commits |
+//! | `shadow` | the same statements on one plain SQLite |
+
+mod client;
+mod judge;
+mod operator;
+mod record;
+mod shadow;
+mod stream;
+mod transaction;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate::runtime;
+use quorate_jepsen_style::random::Random;
+use quorate_sim::cluster::{Cluster, SqlPort};
+use quorate_sim::engine::Engine;
+use quorate_sim::host::HostId;
+use quorate_sim::seed::Seed;
+use quorate_sim::world::{Answer, SimulatedTime, World};
+
+pub use self::record::Record;
+
+use self::client::Client;
+use self::record::Recorder;
+use self::stream::{Stream, TIMEOUT};
+use crate::scenario::Scenario;
+
+/// The machine of the clients. Nodes have lower numbers.
+const HOST: HostId = HostId::new(199);
+
+/// The limit that the nodes of this seed's run have, if it is lowered. Most transactions then go in
+/// parts, although they are small.
+pub(crate) fn limit(seed: Seed) -> Option<(&'static str, usize)> {
+    let mut random = Random::new(seed.labelled("sql-parts").number());
+    let pages = *random.among(&[None, None, Some(3), Some(6)])?;
+    Some(("limit/sql.part-pages", pages?))
+}
+
+/// The running clients.
+pub(crate) struct Clients {
+    recorder: Arc<Recorder>,
+    ended: Answer<()>,
+}
+
+impl Clients {
+    /// Creates the databases and starts the clients, if the run of this seed has SQL.
+    pub(crate) fn start<E: Engine>(
+        cluster: &mut Cluster<'_, E>,
+        scenario: &Scenario,
+        seed: Seed,
+    ) -> Option<Self> {
+        let settings = scenario.sql.is_drawn(seed).then(|| scenario.sql.clone())?;
+        let mut random = Random::new(seed.labelled("sql-clients").number());
+        // A transaction of more than 128 pages costs as much CPU time as a hundred others.
+        let has_large = limit(seed).is_none() && random.below(4) == 0;
+        let recorder = Arc::new(Recorder::new(settings.operations, has_large));
+        let shrinks = random.below(2) == 0;
+        let token = cluster
+            .probe_sql()
+            .and_then(|()| cluster.create_database("main", shrinks, transaction::SCHEMA));
+        let ended = Answer::awaited();
+        let token = match token {
+            Ok(token) => token,
+            Err(reason) => {
+                recorder.state().record.unprepared = Some(reason);
+                ended.give(());
+                return Some(Self { recorder, ended });
+            }
+        };
+        cluster.send_errands(operator::errand(Arc::clone(&recorder)));
+
+        let options = cluster.options();
+        let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+        let ports = Vec::from_iter(machines.map(|host| SqlPort::of(host, TIMEOUT)));
+        let world = cluster.world();
+        world.plug(HOST, Arc::new(|| Box::pin(async {})));
+        let _ = world.start(HOST);
+        let (began, time, shared) = (world.now(), scenario.time, Arc::clone(&recorder));
+        let ended = world.spawn(HOST, async move {
+            let clock = record::Clock::showing(began);
+            let mut client = |place: usize| {
+                let stream = Stream::new(ports[place % ports.len()].clone(), token.clone());
+                let random = Random::new(random.bits());
+                Client::new(Arc::clone(&shared), clock, ports.clone(), stream, random)
+            };
+            let auditor = client(0);
+            let clients = Vec::from_iter((0..settings.clients as usize).map(client));
+            let work = |client: Client| runtime::spawn(client.work(settings.clone(), time.calm));
+            let works = Vec::from_iter(clients.into_iter().map(work));
+            join_all(works).await;
+            Box::pin(auditor.audit(&settings.workloads, time.converge)).await;
+        });
+        Some(Self { recorder, ended })
+    }
+
+    /// Tells the clients that the faults are over.
+    pub(crate) fn calm(&self) {
+        self.recorder.calm.begin();
+    }
+
+    /// Waits until the clients have ended, but no longer than `bound`.
+    pub(crate) fn finish<E: Engine>(self, cluster: &mut Cluster<'_, E>, bound: Duration) -> Record {
+        cluster.until(bound, || self.ended.take());
+        self.recorder.record()
+    }
+}
