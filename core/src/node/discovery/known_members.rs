@@ -72,7 +72,12 @@ impl KnownMembers {
     /// When the member refuses the view or does not respond.
     pub(crate) async fn show_view(&self, to: NodeId) -> Result<SaidOfLog, String> {
         let view = self.newest_view();
-        let request = with_timeout(view.to_message(), self.replica.timing().request_timeout());
+        let mut message = view.to_message();
+        // The view names the leader of the moment at which its index was first read.
+        if let Some(leader) = self.replica.leader() {
+            message.leader = leader.0;
+        }
+        let request = with_timeout(message, self.replica.timing().request_timeout());
         let response = self.replica.peers().membership(to).show(request).await;
         let response = response.map_err(|status| status.message().to_owned())?;
         Ok(SaidOfLog {

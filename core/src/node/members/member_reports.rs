@@ -37,7 +37,8 @@ pub(super) struct Inquiry {
 
 /// What an [`Inquiry`] has found.
 pub(super) struct MemberResponse {
-    /// The log index of the member's view. `None` if the member names another leader.
+    /// The log index of the member's view. `None` if the member names another leader, or has just
+    /// been sent a view.
     pub(super) informed: Option<u64>,
     pub(super) said_of_log: SaidOfLog,
     pub(super) holds_signer: bool,
@@ -70,12 +71,9 @@ impl Inquiry {
         };
         if node != me && uninformed && response.informed.is_none_or(|index| index < self.news_of) {
             match self.members.show_view(node).await {
-                // The view may be older than this leader's term, and name no leader or an earlier
-                // one. So only the member's next report shows that it knows this leader.
-                Ok(said) => {
-                    response.informed = response.informed.map(|_| said.as_of);
-                    response.said_of_log = said;
-                }
+                // A member ignores a view that is not newer than its own, which may name another
+                // leader. So only its next report shows that it knows this one.
+                Ok(said) => (response.informed, response.said_of_log) = (None, said),
                 Err(error) => {
                     tracing::debug!(%node, error, "a spare could not be shown the members");
                 }
