@@ -73,7 +73,24 @@ pub(crate) fn run(command: &Command) -> Result<(), Failure> {
         database: database.name.clone(),
         path: file.map(absolute).transpose()?.unwrap_or_default(),
     };
-    manage(&database.target, request)
+    manage(&database.target, request)?;
+    match (task, file) {
+        (SqlTask::Export, Some(file)) => check_exported(file),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if the caller cannot see the file that the node has written. A node in a container or a
+/// sandbox has other files at the same paths.
+fn check_exported(file: &Path) -> Result<(), Failure> {
+    let what = format!(
+        "{} is not visible here, because the node has a file system of its own. Export to a \
+         directory that both see, such as /run/quorate for the service",
+        file.display()
+    );
+    std::fs::metadata(file)
+        .map(drop)
+        .context(Exit::Failed, what)
 }
 
 /// The path as the node needs it, whose working directory is another one.
@@ -93,4 +110,19 @@ fn manage(target: &Target, request: ManageSqlRequest) -> Result<(), Failure> {
         say!("{}", done.text);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn export_that_the_caller_cannot_see_is_a_failure() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("shop.db");
+        let failure = check_exported(&file).expect_err("no file");
+        assert!(failure.to_string().contains("/run/quorate"), "{failure}");
+        std::fs::write(&file, "").expect("a writable directory");
+        assert!(check_exported(&file).is_ok());
+    }
 }
