@@ -299,7 +299,7 @@ impl LeaseClock {
     pub fn serve(&mut self, now: Instant) {
         let silence = now.since(self.served);
         if silence >= STANDSTILL + self.latency {
-            self.extend_all(silence - ROUND);
+            self.extend_all(silence - ROUND, now);
         }
         self.served = now;
     }
@@ -310,12 +310,13 @@ impl LeaseClock {
         self.latency = latency;
     }
 
-    fn extend_all(&mut self, time: Duration) {
+    fn extend_all(&mut self, time: Duration, now: Instant) {
         for (id, lease) in &mut self.leases {
             // A lease that is being revoked had already expired.
             if !lease.is_ending {
                 self.by_deadline.remove(&(lease.expires, *id));
-                lease.expires += time;
+                // A lease that was granted during the stall has lost only a part of it.
+                lease.expires = (lease.expires + time).min(now + lease.ttl());
                 self.by_deadline.insert((lease.expires, *id));
             }
         }
@@ -421,6 +422,15 @@ mod tests {
         assert_eq!(clock.expire(at(68), 9), []);
         assert_eq!(clock.expire(at(69), 9), [LeaseId(1)]);
         assert_eq!(clock.expire(at(89), 9), [LeaseId(1), LeaseId(2)]);
+    }
+
+    #[test]
+    fn a_lease_that_is_granted_during_a_stall_gets_no_more_than_its_time_to_live() {
+        let mut clock = LeaseClock::start([lease(1, 100)], START);
+        clock.apply(LeaseChange::Granted(lease(2, 5)), at(29));
+        clock.serve(at(30));
+        let left = |id| clock.time_left(LeaseId(id), at(30)).map(|it| it.seconds);
+        assert_eq!((left(1), left(2)), (Some(99), Some(5)));
     }
 
     #[test]
