@@ -91,17 +91,11 @@ fn bug_ends_with_1_and_its_last_line_repeats_it() {
     let told = report(&output);
     assert_eq!(told.verdict, Verdict::Fail);
     assert!(told.faults["disk-ignored-sync"] > 0, "{:?}", told.faults);
-    // The node finds it when it opens its log. If it does not, the invariants do.
-    let seen = [
-        "was synced and is not there",
-        "is missing or damaged",
-        "kept",
-    ];
-    assert!(
-        seen.iter().any(|words| told.reason.contains(words)),
-        "{}",
-        told.reason
-    );
+    // A node that finds the loss refuses to start, and the evidence of the outage says why.
+    // Otherwise an invariant finds it.
+    let seen = ["the file is damaged", "is missing or damaged", "kept"];
+    let text = format!("{} {:?}", told.reason, told.evidence);
+    assert!(seen.iter().any(|words| text.contains(words)), "{text}");
     assert_eq!(format!("chaos {again}"), told.repeat);
 }
 
