@@ -25,7 +25,7 @@ use quorate::proto::etcdserverpb::{
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::draw;
 use super::kv::{Answer, Request, flat_request};
@@ -65,13 +65,24 @@ pub(crate) async fn compare(pair: &mut Pair, seed: u8) -> Result<(), Failed> {
     sorted_stream(pair).await
 }
 
-/// Checks the intended difference, and that its reason still holds.
+/// Checks the intended difference: our sorted stream equals the range, and etcd's does not.
 async fn sorted_stream(pair: &mut Pair) -> Result<(), Failed> {
     let [etcd, ours] = pair.nodes().await?;
-    let mut kv = KvClient::new(etcd.channel.clone());
+    if streams_in_order(&etcd).await? {
+        return Err("etcd streams a sorted range correctly now: compare the two directly".into());
+    }
+    if !streams_in_order(&ours).await? {
+        return Err("our sorted stream differs from our range".into());
+    }
+    Ok(())
+}
+
+/// Whether the stream of a hundred keys, sorted by revision, equals their range.
+async fn streams_in_order(node: &Node) -> Result<bool, Failed> {
+    let mut kv = KvClient::new(node.channel.clone());
     for number in (0..100).rev() {
         let put = PutRequest {
-            key: format!("sorted/{number:02}").into(),
+            key: format!("sorted/{number:03}").into(),
             ..PutRequest::default()
         };
         kv.put(put).await?;
@@ -83,15 +94,7 @@ async fn sorted_stream(pair: &mut Pair) -> Result<(), Failed> {
         ..RangeRequest::default()
     };
     let whole = kv.range(range.clone()).await?.into_inner().kvs;
-    let pieces = streamed(&etcd, &range).await?.kvs;
-    eprintln!("etcd streams {} of {} keys", pieces.len(), whole.len());
-    if pieces == whole {
-        return Err("etcd streams a sorted range correctly now, and so should ours".into());
-    }
-    match streamed(&ours, &range).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(()),
-        other => Err(format!("ours does not refuse a sorted stream: {other:?}").into()),
-    }
+    Ok(whole.len() == 100 && streamed(node, &range).await?.kvs == whole)
 }
 
 fn simplify(range: &mut RangeRequest) {
