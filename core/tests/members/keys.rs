@@ -124,9 +124,16 @@ fn after_a_rotation_the_disk_of_a_removed_voter_opens_nothing() {
     world.until("a", "there is a quorum again", |status| {
         status["voters"]["alive"] == 2
     });
-    let said = world
-        .ask("a", &["rotate-ca", "--now", "--skip", "c"])
-        .done();
+    // An election may still follow. The command then reports an outage, and is repeated.
+    let mut said = String::new();
+    eventually("the rotation ends", || {
+        let response = world.ask("a", &["rotate-ca", "--now", "--skip", "c"]);
+        let has_ended = response.code != Some(UNREACHABLE);
+        if has_ended {
+            said = response.done();
+        }
+        has_ended
+    });
     assert!(said.contains("opens nothing any more"), "{said}");
     as_client.ends();
 

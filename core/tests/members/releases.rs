@@ -103,6 +103,11 @@ fn the_data_directory_of_every_release_opens_and_admits_a_new_member() {
         let mut world = unpack(release);
         fs::rename(world.path("data"), world.path("test-only")).unwrap();
         serves_the_data(&mut world, "test-only");
+        // A join line names the addresses of the member table, and the archive has an old one.
+        let address = format!("127.0.0.1:{}", world.peer_port("test-only"));
+        world.until("test-only", "it has announced its address", |status| {
+            node(status, "test-only")["peer_addresses"][0] == address.as_str()
+        });
         world.join("new", "test-only", &[]);
         world.until("new", "it holds the data", |status| {
             node(status, "new")["role"] == "standby" && node(status, "new")["caught_up"] == true
