@@ -60,7 +60,7 @@ pub struct Options {
     pub drift_per_million: i32,
     /// Whether the fault points of core strike.
     pub buggify: bool,
-    /// Whether each node supervises pretended programs of Kubernetes.
+    /// Whether each node supervises fake programs of Kubernetes.
     pub kubernetes: bool,
     /// Whether each node has an SQL port.
     pub sql: bool,

@@ -1,5 +1,5 @@
 //! What Kubernetes needs of a machine beyond the runtime. The binary has the real implementation,
-//! and the simulators have pretended programs.
+//! and the simulators have fake programs.
 
 use std::fmt;
 use std::io;

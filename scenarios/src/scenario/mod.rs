@@ -121,7 +121,7 @@ pub struct Machines {
     /// The time of an fsync on all disks, in half of the runs.
     #[serde(with = "time", skip_serializing_if = "is_default")]
     pub sync: Duration,
-    /// Whether each node supervises pretended programs of Kubernetes.
+    /// Whether each node supervises fake programs of Kubernetes.
     #[serde(skip_serializing_if = "is_default")]
     pub kubernetes: bool,
 }

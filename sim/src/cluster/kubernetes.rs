@@ -1,4 +1,4 @@
-//! The real supervisor of Kubernetes over pretended programs, and what must hold after the heal.
+//! The real supervisor of Kubernetes over fake programs, and what must hold after the heal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use quorate::proto::store::KubernetesSettings;
 use quorate::storage::data_dir::KUBERNETES;
 
 use super::Cluster;
-use super::pretended::{Machine, Pretence, Versions};
+use super::fake::{Fakes, Machine, Versions};
 use super::service::SharedOperator;
 use crate::engine::Engine;
 use crate::host::HostId;
@@ -25,9 +25,9 @@ const ALL_PROGRAMS: usize = 7;
 
 /// Starts Kubernetes beside a node.
 pub(super) fn start(node: Arc<NodeHandle>, host: HostId, operator: &SharedOperator) -> Kubernetes {
-    let pretence = Arc::clone(&guard(operator).pretence);
+    let fakes = Arc::clone(&guard(operator).fakes);
     let is_worker = guard(operator).worker == Some(host);
-    let versions = guard(&pretence).installed.get(&host).copied();
+    let versions = guard(&fakes).installed.get(&host).copied();
     let versions = versions.unwrap_or(Versions::FIRST);
     let local = Local {
         directory: node.config().data_dir.join(KUBERNETES),
@@ -52,7 +52,7 @@ pub(super) fn start(node: Arc<NodeHandle>, host: HostId, operator: &SharedOperat
         directory: local.directory.clone(),
         is_worker,
         versions,
-        pretence,
+        fakes,
         running: Arc::default(),
     };
     Kubernetes::start(node, Arc::new(machine), local, None)
@@ -67,9 +67,9 @@ impl<E: Engine> Cluster<'_, E> {
     /// Installs these minor versions of the control plane and of the kubelet on a machine. Its node
     /// takes them at its next start.
     pub fn install_kubernetes(&mut self, number: u16, api: u32, kubelet: u32) {
-        let pretence = Arc::clone(&guard(&self.operator).pretence);
+        let fakes = Arc::clone(&guard(&self.operator).fakes);
         let versions = Versions { api, kubelet };
-        guard(&pretence)
+        guard(&fakes)
             .installed
             .insert(HostId::new(number), versions);
     }
@@ -82,24 +82,24 @@ impl<E: Engine> Cluster<'_, E> {
         let Some(first) = self.nodes.iter().find_map(|host| self.inner(*host)) else {
             return Err(NotYet::Kubernetes("no node is up".to_owned()));
         };
-        let pretence = Arc::clone(&guard(&self.operator).pretence);
-        let checked = self.check_programs(&guard(&pretence), &first.replica().peers().view());
+        let fakes = Arc::clone(&guard(&self.operator).fakes);
+        let checked = self.check_programs(&guard(&fakes), &first.replica().peers().view());
         checked.map_err(NotYet::Kubernetes)
     }
 
-    fn check_programs(&self, pretence: &Pretence, view: &MemberView) -> Result<(), String> {
+    fn check_programs(&self, fakes: &Fakes, view: &MemberView) -> Result<(), String> {
         let mut keys = BTreeSet::new();
         for &host in &self.nodes {
             let wanted = match self.is_worker(host) {
                 true => WORKER_PROGRAMS,
                 false => ALL_PROGRAMS,
             };
-            let own = pretence.runs.iter().filter(|((at, _), _)| *at == host);
+            let own = fakes.runs.iter().filter(|((at, _), _)| *at == host);
             let well = own.filter(|(_, run)| run.is_well()).count();
             if well != wanted {
                 return Err(format!("{well} of {wanted} programs are well on {host}"));
             }
-            let Some(server) = pretence.runs.get(&(host, Program::ApiServer)) else {
+            let Some(server) = fakes.runs.get(&(host, Program::ApiServer)) else {
                 continue;
             };
             keys.insert(&server.accounts_key);
@@ -113,7 +113,7 @@ impl<E: Engine> Cluster<'_, E> {
             return Err("the API servers have different keys".to_owned());
         }
         let members = view.members.values().map(|row| row.name.clone());
-        let (members, nodes): (BTreeSet<_>, _) = (members.collect(), &pretence.nodes);
+        let (members, nodes): (BTreeSet<_>, _) = (members.collect(), &fakes.nodes);
         if *nodes != members {
             return Err(format!(
                 "the Nodes are {nodes:?}, and the members {members:?}"

@@ -12,11 +12,12 @@
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
 //! `void_lines` tries lines that must admit nobody. `kubernetes` runs the supervisor over the
-//! programs of `pretended`. `upgrade` makes a node count as an older one.
+//! programs of `fake`. `upgrade` makes a node count as an older one.
 //! `sql` has the SQL port and the operator's commands.
 
 mod difference;
 mod disaster;
+mod fake;
 mod handles;
 mod intruding;
 mod isolation;
@@ -24,7 +25,6 @@ mod kubernetes;
 mod members;
 mod memory;
 mod outage;
-mod pretended;
 mod probing;
 mod reporting;
 mod requests;
@@ -369,8 +369,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let _ = self.world.heal();
         self.outages.clear();
         self.intruders.end();
-        let pretence = Arc::clone(&guard(&self.operator).pretence);
-        guard(&pretence).is_healed = true;
+        let fakes = Arc::clone(&guard(&self.operator).fakes);
+        guard(&fakes).is_healed = true;
         self.unhealthy = Some(BTreeMap::new());
         for host in self.world.suspect().clone() {
             match self.refusal(host) {

@@ -22,8 +22,8 @@ use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;
 
 use super::disaster::Rescue;
+use super::fake::Fakes;
 use super::kubernetes;
-use super::pretended::Pretence;
 use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
@@ -62,7 +62,7 @@ pub(super) struct Operator {
     /// How often the process of each machine has started.
     pub(super) starts: BTreeMap<HostId, u64>,
     /// The programs of Kubernetes on all machines.
-    pub(super) pretence: Arc<Mutex<Pretence>>,
+    pub(super) fakes: Arc<Mutex<Fakes>>,
     /// The machine that joins as a worker. With Kubernetes it is the first one in reserve.
     pub(super) worker: Option<HostId>,
     /// How to tell a node that is up to stop.

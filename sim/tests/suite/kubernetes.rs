@@ -1,4 +1,4 @@
-//! The supervisor of Kubernetes over pretended programs.
+//! The supervisor of Kubernetes over fake programs.
 
 use quorate::ids::NodeId;
 use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
@@ -59,7 +59,7 @@ fn programs_return_after_a_blackout_and_a_node_goes_with_its_member<E: Engine>()
     });
 }
 
-/// A pretended program panics when its certificate expires. The first ones end on day 335.
+/// A fake program panics when its certificate expires. The first ones end on day 335.
 fn certificates_are_renewed_while_their_programs_run<E: Engine>() {
     in_kubernetes::<E>(|cluster| {
         for days in [250, 100] {

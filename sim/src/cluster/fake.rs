@@ -1,4 +1,4 @@
-//! Pretended programs of Kubernetes.
+//! Fake programs of Kubernetes.
 //!
 //! A program starts slowly. Until the heal it may also end, or hang and ignore SIGTERM. It makes a
 //! step whenever its supervisor looks at it. The API servers share one set of Nodes, and requests
@@ -33,7 +33,7 @@ const STEPS_PER_FAULT: u64 = 300;
 
 /// All programs of a world, and the objects of their API.
 #[derive(Default)]
-pub(super) struct Pretence {
+pub(super) struct Fakes {
     /// Whether programs have stopped failing.
     pub(super) is_healed: bool,
     /// The versions on each machine that has been upgraded.
@@ -43,7 +43,7 @@ pub(super) struct Pretence {
     starts: u64,
 }
 
-impl Pretence {
+impl Fakes {
     /// Checks the running programs by the rules of Kubernetes, and not by the node's code.
     fn assert_no_skew(&self) {
         let minors = |wanted: Program| {
@@ -102,7 +102,7 @@ pub(super) struct Machine {
     pub(super) directory: PathBuf,
     pub(super) is_worker: bool,
     pub(super) versions: Versions,
-    pub(super) pretence: Arc<Mutex<Pretence>>,
+    pub(super) fakes: Arc<Mutex<Fakes>>,
     pub(super) running: Arc<Mutex<BTreeSet<Program>>>,
 }
 
@@ -175,22 +175,22 @@ impl Host for Machine {
         let is_first = guard(&self.running).insert(program);
         assert!(is_first, "{program} runs twice on {}", self.host);
         run.id = {
-            let mut pretence = guard(&self.pretence);
-            pretence.starts += 1;
-            pretence.starts
+            let mut fakes = guard(&self.fakes);
+            fakes.starts += 1;
+            fakes.starts
         };
-        let process = Pretended {
+        let process = FakeProcess {
             key: (self.host, program),
             expires,
             id: run.id,
             arguments: arguments.to_vec(),
-            pretence: Arc::clone(&self.pretence),
+            fakes: Arc::clone(&self.fakes),
             running: Arc::clone(&self.running),
         };
         // After `process`, whose drop in a panic needs the lock.
-        let mut pretence = guard(&self.pretence);
-        pretence.runs.insert(process.key, run);
-        pretence.assert_no_skew();
+        let mut fakes = guard(&self.fakes);
+        fakes.runs.insert(process.key, run);
+        fakes.assert_no_skew();
         Ok(Box::new(process))
     }
 
@@ -225,14 +225,14 @@ impl Host for Machine {
 
 impl Machine {
     fn respond(&self, request: &Request) -> Option<(u16, String)> {
-        let mut pretence = guard(&self.pretence);
+        let mut fakes = guard(&self.fakes);
         let is_asked = |(host, program): &(HostId, Program)| match request.authority {
             Some(_) => {
                 *program == Program::ApiServer && host.ip() == request.address.ip().to_string()
             }
             None => *host == self.host && *program == Program::Kubelet,
         };
-        let mut runs = pretence.runs.iter();
+        let mut runs = fakes.runs.iter();
         let (_, server) = runs.find(|(key, run)| is_asked(key) && run.is_well())?;
         let Some(rest) = request.path.strip_prefix("/api/v1/nodes") else {
             return Some((200, "{}".to_owned()));
@@ -253,13 +253,13 @@ impl Machine {
         };
         Some(match rest.strip_prefix('/') {
             None => {
-                let items: Vec<_> = pretence.nodes.iter().map(|name| object(name)).collect();
+                let items: Vec<_> = fakes.nodes.iter().map(|name| object(name)).collect();
                 (200, format!(r#"{{"items":[{}]}}"#, items.join(",")))
             }
-            Some(name) if !pretence.nodes.contains(name) => (404, String::new()),
+            Some(name) if !fakes.nodes.contains(name) => (404, String::new()),
             Some(name) => {
                 if request.method.as_str() == "DELETE" {
-                    pretence.nodes.remove(name);
+                    fakes.nodes.remove(name);
                 }
                 (200, object(name))
             }
@@ -268,27 +268,27 @@ impl Machine {
 }
 
 /// The supervisor's handle on a program.
-struct Pretended {
+struct FakeProcess {
     key: (HostId, Program),
     /// The end of the certificate that it has read.
     expires: Option<WallTime>,
     id: u64,
     arguments: Vec<String>,
-    pretence: Arc<Mutex<Pretence>>,
+    fakes: Arc<Mutex<Fakes>>,
     running: Arc<Mutex<BTreeSet<Program>>>,
 }
 
-impl Process for Pretended {
+impl Process for FakeProcess {
     fn terminate(&mut self) {
         let steps = runtime::random() % 8;
-        let mut pretence = guard(&self.pretence);
-        if let Some(run) = pretence.runs.get_mut(&self.key).filter(|run| !run.hangs) {
+        let mut fakes = guard(&self.fakes);
+        if let Some(run) = fakes.runs.get_mut(&self.key).filter(|run| !run.hangs) {
             run.steps_to_end = Some(steps);
         }
     }
 
     fn kill(&mut self) {
-        if let Some(run) = guard(&self.pretence).runs.get_mut(&self.key) {
+        if let Some(run) = guard(&self.fakes).runs.get_mut(&self.key) {
             run.steps_to_end = Some(0);
         }
     }
@@ -307,9 +307,9 @@ impl Process for Pretended {
             !has_expired(self.expires),
             "the certificate of {program} has expired"
         );
-        let mut pretence = guard(&self.pretence);
-        let may_fail = !pretence.is_healed;
-        let run = pretence.runs.get_mut(&self.key)?;
+        let mut fakes = guard(&self.fakes);
+        let may_fail = !fakes.is_healed;
+        let run = fakes.runs.get_mut(&self.key)?;
         if let Some(steps) = &mut run.steps_to_end {
             *steps = steps.saturating_sub(1);
             return (*steps == 0).then(|| "after a signal".to_owned());
@@ -327,17 +327,15 @@ impl Process for Pretended {
         run.steps_to_ready = run.steps_to_ready.saturating_sub(1);
         if becomes_ready && program == Program::Kubelet {
             let name = flag(&self.arguments, "--hostname-override");
-            pretence.nodes.insert(name.to_owned());
+            fakes.nodes.insert(name.to_owned());
         }
         (may_fail && dice == 0).then(|| "by itself".to_owned())
     }
 }
 
-impl Drop for Pretended {
+impl Drop for FakeProcess {
     fn drop(&mut self) {
         guard(&self.running).remove(&self.key.1);
-        guard(&self.pretence)
-            .runs
-            .retain(|_, run| run.id != self.id);
+        guard(&self.fakes).runs.retain(|_, run| run.id != self.id);
     }
 }
