@@ -20,14 +20,22 @@ pub struct Standing {
     pub node: Option<u64>,
     /// For each run of durable entries of one term, its first index, as far as it was reported.
     terms: BTreeMap<u64, u64>,
+    /// The indexes whose entries may have been written just before a crash, and never reported.
+    /// `terms` has only a lower bound for them.
+    unreported: BTreeSet<u64>,
     /// Whether the node has given up its log. Writes that were still in flight promise nothing.
     pub given_up: bool,
 }
 
 impl Standing {
-    /// The term of the durable entry at an index, or 0 if it was not reported.
+    /// The term of the durable entry at an index, if the node has reported it.
     #[must_use]
-    pub fn term_at(&self, index: u64) -> u64 {
+    pub fn reported_term(&self, index: u64) -> Option<u64> {
+        Some(self.term_at(index)).filter(|term| *term > 0 && !self.unreported.contains(&index))
+    }
+
+    /// The lowest term that the durable entry at an index may have, or 0.
+    fn term_at(&self, index: u64) -> u64 {
         let run = self.terms.range(..=index).next_back();
         run.map_or(0, |(_, term)| *term)
     }
@@ -41,6 +49,15 @@ impl Standing {
         self.last = (term, index);
     }
 
+    /// Notes that a log was opened with this last entry. If its term is new, a later leader may
+    /// have written anywhere behind the applied entries.
+    fn opened(&mut self, last: EntryId) {
+        if last.0 > self.last.0 {
+            self.unreported.extend(self.applied.1 + 1..last.1);
+        }
+        self.ends_with(last);
+    }
+
     fn flushed(&mut self, last: EntryId, after: u64, entries: &[(u64, u32)]) {
         let first = (last.1 + 1).saturating_sub(entries.len() as u64);
         if !entries.is_empty() && after > 0 {
@@ -48,6 +65,7 @@ impl Standing {
         }
         for (index, (term, _)) in (first..).zip(entries) {
             self.ends_with((*term, index));
+            self.unreported.remove(&index);
         }
         self.ends_with(last);
     }
@@ -240,7 +258,7 @@ impl Ledger {
                 standing.node = Some(*node);
                 standing.given_up = false;
                 standing.vote = *vote;
-                standing.ends_with(last.unwrap_or_default());
+                standing.opened(last.unwrap_or_default());
                 // After a start a node may apply entries again that its state had not made durable.
                 standing.applied = (0, 0);
             }

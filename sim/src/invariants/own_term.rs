@@ -27,12 +27,14 @@ impl Invariant for OwnTerm {
         else {
             return Ok(());
         };
-        let entry = (seen.ledger.standing(seen.host).term_at(at), at);
         // The ledger does not know the term of every entry, and a damaged log may hold any.
-        if entry.0 == term || entry.0 == 0 || seen.ledger.is_excused(seen.host) {
-            return Ok(());
+        match seen.ledger.standing(seen.host).reported_term(at) {
+            Some(logged) if logged != term && !seen.ledger.is_excused(seen.host) => {
+                let entry = (logged, at);
+                Err(Violation::OtherTerm { term, entry })
+            }
+            _ => Ok(()),
         }
-        Err(Violation::OtherTerm { term, entry })
     }
 }
 
@@ -54,5 +56,27 @@ mod tests {
         assert_eq!(expires_in(3), Ok(()));
         let entry = (3, 9);
         assert_eq!(expires_in(2), Err(Violation::OtherTerm { term: 2, entry }));
+    }
+
+    /// A node wrote the entries 50 to 55 of term 4, and lost its power before it reported them.
+    #[test]
+    fn entry_that_was_written_and_never_reported_has_no_known_term() {
+        let opened = Event::LogOpened {
+            node: 1,
+            vote: None,
+            last: Some((4, 55)),
+        };
+        let expires = |at, term| {
+            let revoked = Event::LeaseRevoked {
+                at,
+                lease: 7,
+                expired_in: Some(term),
+            };
+            let story = [(1, flushed((3, 49))), (1, opened.clone()), (1, revoked)];
+            tell(OwnTerm, 3, &story)
+        };
+        assert_eq!(expires(53, 4), Ok(()));
+        let entry = (4, 55);
+        assert_eq!(expires(55, 3), Err(Violation::OtherTerm { term: 3, entry }));
     }
 }
