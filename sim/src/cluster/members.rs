@@ -8,7 +8,7 @@ use quorate::ids::NodeId;
 use quorate::node::NodeHandle;
 use quorate::proto::admin::RemoveNodeRequest;
 
-use super::service::{SharedOperator, invitation};
+use super::service::{NodeState, STARTING, SharedOperator, invitation};
 use super::{Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::{Damage, Fault, MemberChange};
@@ -421,7 +421,14 @@ impl<E: Engine> Cluster<'_, E> {
         let what = request.what;
         // A machine that lost its power after it was admitted and before it had stored its identity
         // needs another line.
-        let refused = |with| self.refusal(host).is_some_and(|why| why.contains(with));
+        let refusal = self.refusal(host).unwrap_or_default();
+        let refused = |with| refusal.contains(with);
+        if refused(TAKEN) || refused(USED_UP) {
+            // The operator acts on a refusal once. Otherwise each new line would be taken away
+            // again, before the machine has tried it.
+            let waiting = NodeState::Starting(STARTING.to_owned());
+            guard(&self.registry).insert(host, waiting);
+        }
         let namesake = refused(TAKEN).then(|| host.to_string());
         if refused(USED_UP) {
             guard(&operator).own.remove(&host);

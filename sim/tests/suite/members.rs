@@ -12,7 +12,7 @@ use quorate_sim::net::groups;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
-use quorate_sim::world::{Outcome, World};
+use quorate_sim::world::{Outcome, SimulatedTime, World};
 
 use super::secs;
 
@@ -25,7 +25,27 @@ over_both_engines![
     failed_read_of_the_member_table_is_repeated,
     next_leader_finishes_a_joint_configuration,
     voter_that_was_away_learns_of_new_voters_without_a_leader,
+    refused_joiner_gets_to_try_its_next_line,
 ];
+
+/// Two machines share a line that admits one. The operator looks far more often than the refused
+/// machine tries again, and once took every new line away because of the old refusal.
+fn refused_joiner_gets_to_try_its_next_line<E: Engine>() {
+    let options = Options {
+        reserve: 2,
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(1), options, Keep::Last(60), |cluster| {
+        assert_eq!(cluster.change(&MemberChange::JoinTwice), Outcome::Installed);
+        for _ in 0..1_000 {
+            let next = cluster.world().now() + Duration::from_millis(5);
+            cluster.wait_until(next);
+        }
+        let fired = cluster.world().fired();
+        let counts = ["second-join-refused", "member-joined"].map(|name| fired.get(name).copied());
+        assert_eq!(counts, [Some(1), Some(2)]);
+    });
+}
 
 /// A voter was away while another one left and a standby took its place. Then the leader dies. The
 /// two that are left need each other's votes, and the one that was away waits for the old voters.
