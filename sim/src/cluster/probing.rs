@@ -10,6 +10,7 @@ use quorate::node::NodeHandle;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use quorate::proto::store::command::Body;
+use quorate::runtime;
 use tonic::Code;
 
 use super::outage::Outage;
@@ -164,9 +165,9 @@ impl<E: Engine> Cluster<'_, E> {
                 let bound = probing.progress.bound();
                 for host in due {
                     let node = self.inner(host).as_ref().map(Arc::downgrade);
-                    let request = write_and_read(host, node.unwrap_or_default(), bound);
-                    let sql = self.sql.probe(host, bound);
-                    let both = async { join(request, sql).await == (true, true) };
+                    let (node, sql) = (node.unwrap_or_default(), self.sql.probe(host, bound));
+                    let keys = repeat(move || write_and_read(host, Weak::clone(&node), bound));
+                    let both = async { join(keys, repeat(sql)).await == (true, true) };
                     let answer = self.world.spawn(host, both);
                     probing.in_flight.push((host, now + bound, answer));
                 }
@@ -175,6 +176,21 @@ impl<E: Engine> Cluster<'_, E> {
         }
         self.probing = Some(probing);
     }
+}
+
+/// Repeats a request after drawn pauses until it succeeds, or the next probe is due.
+///
+/// Probes begin at regular times. With one attempt each, a fault that has the same period would
+/// meet every probe, although the node serves in between.
+async fn repeat<F: Future<Output = bool>>(attempt: impl Fn() -> F) -> bool {
+    let next_probe = runtime::now() + RETRY;
+    while !attempt().await {
+        runtime::sleep(Duration::from_millis(50 + runtime::random() % 200)).await;
+        if runtime::now() >= next_probe {
+            return false;
+        }
+    }
+    true
 }
 
 /// Whether a node completes a write and a linearizable read for a client on its own machine.

@@ -1,6 +1,6 @@
 //! The SQL databases of a cluster: their port, their probe, and the commands of an operator.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -104,18 +104,21 @@ impl SqlPort {
 }
 
 impl Duties {
-    /// Whether a node commits a transaction for a client on its own machine. It is true in a run
-    /// without SQL.
+    /// Makes attempts that say whether a node commits a transaction for a client on its own
+    /// machine. They succeed in a run without SQL.
     pub(super) fn probe(
         &self,
         host: HostId,
         timeout: Duration,
-    ) -> impl Future<Output = bool> + use<> {
+    ) -> impl Fn() -> BoxFuture<'static, bool> + use<> {
         let token = self.probe_token.clone();
-        async move {
-            let Some(token) = token else { return true };
-            let sql = "UPDATE probes SET done = done + 1".to_owned();
-            SqlPort::of(host, timeout).run(token, sql).await.is_ok()
+        move || {
+            let token = token.clone();
+            Box::pin(async move {
+                let Some(token) = token else { return true };
+                let sql = "UPDATE probes SET done = done + 1".to_owned();
+                SqlPort::of(host, timeout).run(token, sql).await.is_ok()
+            })
         }
     }
 }
