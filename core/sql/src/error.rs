@@ -67,9 +67,10 @@ impl From<rusqlite::Error> for SqlError {
             ffi::SQLITE_CORRUPT | ffi::SQLITE_NOTADB => "SQLITE_CORRUPT",
             ffi::SQLITE_MISMATCH => "SQLITE_MISMATCH",
             ffi::SQLITE_TOOBIG => "SQLITE_TOOBIG",
+            // SQLite may have rolled the transaction back, or have committed it in its last steps.
             ffi::SQLITE_INTERRUPT => {
                 let why = "the statement takes too many steps: see --sql-max-steps";
-                return Self::new("SQLITE_INTERRUPT", why);
+                return Self::fatal("SQLITE_INTERRUPT", why);
             }
             _ => "SQLITE_ERROR",
         };

@@ -214,7 +214,8 @@ impl Session {
     /// still take.
     ///
     /// # Errors
-    /// Those of SQLite. A limit on memory makes a fatal one.
+    /// Those of SQLite. The error is fatal after a limit on memory or steps, and after a rollback
+    /// that the client has not asked for.
     pub fn run(
         &mut self,
         sql: &str,
@@ -379,7 +380,15 @@ impl Session {
         kept: i64,
         job: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        let result = heap::counted(&self.heap, job);
+        let was_open = !self.is_autocommit();
+        let result = heap::counted(&self.heap, job).map_err(|error| {
+            // The client's next statements would commit one by one. Only a constraint rolls back at
+            // the client's wish: by `OR ROLLBACK`, or by `RAISE(ROLLBACK)` in a trigger.
+            match was_open && self.is_autocommit() && error.code != "SQLITE_CONSTRAINT" {
+                true => error.into_fatal(),
+                false => error,
+            }
+        });
         if let Some(failure) = self.vfs.overlay().failure.clone() {
             return Err(failure.into_fatal());
         }

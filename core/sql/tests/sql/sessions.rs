@@ -1,6 +1,7 @@
 //! Statements, refusals and limits.
 
-use quorate_sql::hrana::Statement;
+use proptest::prelude::*;
+use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::script::{self, Intent};
 use quorate_sql::{Limits, Mode, Session};
 use serde_json::json;
@@ -83,7 +84,85 @@ fn each_limit_has_an_error_that_names_it() {
     for (limits, sql, words) in cases {
         let error = run(&mut session(limits, Mode::Write), &sql).unwrap_err();
         assert!(error.message.contains(words), "{sql}: {error}");
-        assert_eq!(error.is_fatal, words != "--sql-max-steps", "{sql}");
+        assert!(error.is_fatal, "{sql}");
+    }
+}
+
+/// Returns whether the error of a statement inside a transaction is fatal, and whether the
+/// transaction is still open.
+fn after_failure(sql: &str) -> (bool, bool) {
+    let limits = Limits {
+        steps: 10_000,
+        ..Limits::default()
+    };
+    let mut session = session(limits, Mode::Write);
+    let begin = "BEGIN; CREATE TABLE ids (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        INSERT INTO ids VALUES (9223372036854775807); INSERT INTO t VALUES (1)";
+    run(&mut session, begin).unwrap();
+    let error = run(&mut session, sql).unwrap_err();
+    (error.is_fatal, !session.is_autocommit())
+}
+
+#[test]
+fn a_rollback_that_no_client_has_asked_for_is_fatal() {
+    let (ends_the_stream, fails_alone, as_asked) = ((true, false), (false, true), (false, false));
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)
+        INSERT INTO u SELECT i FROM n WHERE i < 0";
+    for (sql, expected) in [
+        (endless, ends_the_stream),
+        ("INSERT OR IGNORE INTO ids VALUES (NULL)", ends_the_stream),
+        ("INSERT INTO u VALUES (zeroblob(2000000))", ends_the_stream),
+        ("SELECT zeroblob(2000000)", fails_alone),
+        ("INSERT INTO t VALUES (1)", fails_alone),
+        ("INSERT OR ROLLBACK INTO t VALUES (1)", as_asked),
+    ] {
+        assert_eq!(after_failure(sql), expected, "{sql}");
+    }
+}
+
+/// SQLite also counts the steps that follow the commit of a statement.
+#[test]
+fn a_statement_that_meets_the_limit_of_steps_never_commits() {
+    let limits = Limits {
+        steps: 0,
+        ..Limits::default()
+    };
+    let mut failures = 0;
+    for rows in 1..200 {
+        let mut session = session(limits, Mode::Write);
+        let sql = format!("INSERT INTO u VALUES (0){}", ", (0)".repeat(rows));
+        if let Err(error) = run(&mut session, &sql) {
+            assert!(error.is_fatal || session.end() == Ok(None), "{rows} rows");
+            failures += 1;
+        }
+    }
+    assert!((1..199).contains(&failures), "{failures}");
+}
+
+fn any_value() -> impl Strategy<Value = Value> {
+    use proptest::num::f64::{NEGATIVE, NORMAL, POSITIVE, SUBNORMAL, ZERO};
+    let finite = POSITIVE | NEGATIVE | NORMAL | SUBNORMAL | ZERO;
+    let digits = any::<i64>().prop_map(|number| number.to_string());
+    prop_oneof![
+        Just(Value::Null),
+        digits.prop_map(|value| Value::Integer { value }),
+        finite.prop_map(|value| Value::Float { value }),
+        (-90.0..90.0).prop_map(|value| Value::Float { value }),
+        "(?s).*".prop_map(|value| Value::Text { value }),
+        "([A-Za-z0-9+/]{4})*(/w|//8)?".prop_map(|base64| Value::Blob { base64 }),
+    ]
+}
+
+proptest! {
+    /// The texts are compared, because a float has one shortest text, and because 0.0 equals -0.0.
+    #[test]
+    fn a_bound_value_comes_back_bit_for_bit(value in any_value()) {
+        let sent = json!([value]).to_string();
+        let bound = serde_json::from_str(&format!(r#"{{"args": {sent}}}"#)).unwrap();
+        let mut session = session(Limits::default(), Mode::Write);
+        session.run("INSERT INTO u VALUES (?)", &bound, &mut 9999).unwrap();
+        let read = session.run("SELECT x FROM u", &Statement::default(), &mut 9999).unwrap();
+        prop_assert_eq!(json!(read.rows[0]).to_string(), sent);
     }
 }
 
