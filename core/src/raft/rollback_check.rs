@@ -49,8 +49,9 @@ use crate::membership::MemberView;
 use crate::proto::{peer, store};
 use crate::runtime::{self, Instant, watch};
 
-/// How long to wait for a silent leader, as a multiple of [`RollbackCheck::timeout`].
-const LEADER_MISSED: u32 = 4;
+/// How long to wait for a silent leader, as a multiple of [`RollbackCheck::timeout`]. On a LAN that
+/// is 3.6 s, so that the cluster serves again within 5 s if the leader stays away.
+const LEADER_MISSED: u32 = 3;
 
 /// A vote for this node is a vote for nobody.
 const NOBODY: NodeId = NodeId(0);
