@@ -683,7 +683,7 @@ async fn an_unknown_command_of_a_deposed_leader_is_refused_for_its_old_vote() {
         matches!(answer.outcome, Some(Outcome::HigherVote(_))),
         "{answer:?}"
     );
-    assert!(follower.replica().problem().take_unknown().is_none());
+    assert!(follower.replica().problem().take_fatal().is_none());
     for node in nodes {
         node.stop().await;
     }

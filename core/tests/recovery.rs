@@ -18,7 +18,7 @@ use quorate::raft::types;
 use quorate::runtime;
 use quorate::runtime::WallTime;
 use quorate::state::{Reader, State};
-use quorate::storage::data_dir::{Beginning, Directory, NodeRecord};
+use quorate::storage::data_dir::{Beginning, Directory, NodeRecord, Unfit};
 use quorate::storage::sqlite::{Databases, OpenMode};
 use quorate::storage::staging::before_recovery;
 use quorate::tls::validity::{AUTHORITY_LIFE, NODE_LIFE};
@@ -326,7 +326,7 @@ async fn outdated_data_without_newer_ones_are_recovered() {
     let place = Directory::new(runtime::disk(), directory.clone());
     let record = place.inspect(Beginning::Existing).unwrap().unwrap();
     let outdated = NodeRecord {
-        outdated: true,
+        unfit: Some(Unfit::Outdated),
         ..record
     };
     place.write_identity(&outdated).unwrap();

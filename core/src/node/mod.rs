@@ -356,9 +356,8 @@ impl Node {
     }
 
     /// Waits until the node cannot go on, and says why: a peer that could not be asked before
-    /// remembers that this node acknowledged more than it holds, or the log holds what this version
-    /// does not know. The next start would fail for the same reason, unless a newer version makes
-    /// it.
+    /// remembers that this node acknowledged more than it holds, the leader contradicts the log, or
+    /// an entry is unknown to this version. The next start of this version would fail too.
     pub async fn failed(&mut self) -> NodeError {
         match &mut self.keeper {
             Some(keeper) => match keeper.await {

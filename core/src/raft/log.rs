@@ -28,6 +28,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
 
+use super::divergence::OwnLog;
 use super::invariants::StateProgress;
 use super::journal::{Journal, JournalReader, PeerPosition};
 use super::log_memory::{Job, Memory, pair};
@@ -213,6 +214,11 @@ impl Log {
     #[must_use]
     pub fn committed(&self) -> Option<LogId> {
         self.memory().committed
+    }
+
+    /// The vote and the ends of the log at one moment. `None` before the first vote.
+    pub(super) fn own_log(&self) -> Option<OwnLog> {
+        self.memory().own_log()
     }
 
     /// The vote.

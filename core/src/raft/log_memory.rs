@@ -10,6 +10,7 @@ use openraft::storage::IOFlushed;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
+use super::divergence::OwnLog;
 use super::invariants::{Positions, StateProgress};
 use super::journal::{Contents, PeerPosition, Piggyback, Step};
 use super::log_size::LogSize;
@@ -211,6 +212,17 @@ impl Memory {
             last: self.last.max(installed),
         }
         .check();
+    }
+
+    /// The vote and the ends of the log. `None` before the first vote.
+    pub(super) fn own_log(&self) -> Option<OwnLog> {
+        // After a restart or a snapshot the state may be ahead of the committed id.
+        let applied = self.state.as_ref().and_then(|state| state.get().1);
+        Some(OwnLog {
+            vote: self.vote?,
+            committed: self.committed.max(applied),
+            last: self.last,
+        })
     }
 
     /// Keeps `vote`, which is yet to be written.

@@ -55,21 +55,11 @@ pub(super) fn check_led(term: u64, id: Option<LogId>) -> io::Result<()> {
     }
 }
 
-/// Checks that a snapshot either extends what is committed here or is covered by it.
-///
-/// # Errors
-/// When it names another entry in the place of one that is committed here.
-pub(super) fn check_beyond(committed: Option<LogId>, snapshot: Option<LogId>) -> io::Result<()> {
-    match (committed, snapshot) {
-        (Some(committed), Some(snapshot))
-            if snapshot > committed && snapshot.index <= committed.index =>
-        {
-            Err(invalid(format!(
-                "a snapshot up to {snapshot} contradicts what is committed here up to {committed}"
-            )))
-        }
-        _ => Ok(()),
-    }
+/// The ids of the leader's own log that an append names.
+pub(super) fn named_ids(message: &peer::AppendRequest) -> impl Iterator<Item = LogId> {
+    let entries = message.entries.iter().map(|entry| entry.id);
+    let ids = entries.chain([message.previous, message.committed, message.durable]);
+    ids.flatten().map(|id| convert::log_id_in(&id))
 }
 
 /// Checks that the entries from the leader of `term` follow `previous` without a gap. A log with a
@@ -195,13 +185,6 @@ mod tests {
         let id = |term, index| Some(types::log_id(term, index));
         assert!(check_led(5, None).is_ok() && check_led(5, id(5, 9)).is_ok());
         assert!(check_led(5, id(6, 9)).is_err());
-        let beyond = |committed, snapshot| check_beyond(committed, snapshot).is_ok();
-        assert!(beyond(None, id(1, 1)) && beyond(id(3, 8), id(3, 9)) && beyond(id(3, 8), id(4, 9)));
-        assert!(
-            beyond(id(3, 8), id(3, 7)),
-            "it is covered by what is here, and nothing is done with it"
-        );
-        assert!(!beyond(id(3, 8), id(4, 8)) && !beyond(id(3, 8), id(4, 7)));
         let vote = |term, node, committed| store::Vote {
             term,
             node,

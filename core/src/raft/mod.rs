@@ -39,6 +39,7 @@
 //! | `read_index.rs` | linearizable reads from any node |
 //! | `local_barrier.rs` | what a read waits for when it asks no other node |
 //! | `rollback_check.rs`, `rollback_findings.rs` | detects a disk that was rolled back to an older state |
+//! | `divergence.rs` | detects a leader that lacks entries which this node has committed |
 //! | `election_restriction.rs` | what a restarted node demands of a leader |
 //! | `leadership.rs` | the leader, and how leadership is transferred |
 //! | `reconfigure.rs` | changes of the membership |
@@ -54,6 +55,7 @@ pub mod commit_notices;
 pub mod config;
 pub mod convert;
 pub mod deferred_commit;
+pub mod divergence;
 mod election_restriction;
 pub mod full_disk;
 mod instance;

@@ -24,8 +24,10 @@ pub struct Problem {
     damage: Mutex<Option<String>>,
     /// When a failed read was last logged.
     failed_read: Mutex<Option<Instant>>,
-    /// Set when the leader has sent an entry that this version does not know.
-    unknown: Mutex<Option<StateError>>,
+    /// Why the node has to stop, until the reason is taken.
+    fatal: Mutex<Option<StartError>>,
+    /// Set for good together with `fatal`.
+    is_fatal: AtomicBool,
     /// Set while the disk is nearly full and the node refuses writes.
     full: Arc<AtomicBool>,
 }
@@ -87,22 +89,25 @@ impl Problem {
         }
     }
 
-    /// Notes that the leader has sent an entry that this version does not know, so the node has to
-    /// stop. The entry is refused, so a node that cannot apply a committed entry never leads.
-    pub(super) fn note_unknown(&self, error: StateError) {
-        *self.unknown.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+    /// Notes that the node cannot follow its leader and has to stop: an entry is unknown to this
+    /// version, or contradicts the log.
+    pub(super) fn note_fatal(&self, error: StartError) {
+        self.is_fatal.store(true, Ordering::SeqCst);
+        *self.fatal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
     }
 
-    /// Takes the reason why this version cannot be part of the cluster, if there is one. A second
-    /// call returns None.
+    /// Whether the node has to stop. It accepts no entry and no snapshot meanwhile.
+    pub(super) fn is_fatal(&self) -> bool {
+        self.is_fatal.load(Ordering::SeqCst)
+    }
+
+    /// Takes the reason why the node has to stop, if there is one. A second call returns None.
     #[must_use]
-    pub fn take_unknown(&self) -> Option<StartError> {
-        let unknown = self
-            .unknown
+    pub fn take_fatal(&self) -> Option<StartError> {
+        self.fatal
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        unknown.map(StartError::State)
+            .take()
     }
 
     /// Whether the disk is too full to take writes.

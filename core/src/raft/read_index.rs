@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tonic::Request;
 
 use super::peers::Peers;
-use super::types::NodeRaft;
+use super::types::{LogId, NodeRaft, term_of};
 use crate::ids::NodeId;
 use crate::proto::peer::{self, read_index_response};
 use crate::runtime::{self, planted, watch};
@@ -212,6 +212,7 @@ impl ReadIndexShared {
     }
 
     async fn index_from(&self, leader: NodeId) -> Result<u64, ReadError> {
+        let vote = self.raft.metrics().borrow().vote;
         let route = Some(self.peers.identity().route(leader));
         let mut request = Request::new(peer::ReadIndexRequest { route });
         // The timeout is short: a leader that is cut off must not use up the reader's whole time.
@@ -225,7 +226,16 @@ impl ReadIndexShared {
             .await
             .map_err(|_| ReadError::NoLeader)?;
         match response.into_inner().outcome {
-            Some(read_index_response::Outcome::Index(index)) => Ok(index),
+            Some(read_index_response::Outcome::Index(index)) => {
+                // A read index names an entry of the leader's own term. A node that has applied an
+                // older entry there has diverged, and the next append will stop it.
+                let applied = self.raft.metrics().borrow().last_applied;
+                let is_older = |id: LogId| id.index >= index && term_of(&id) < vote.leader_id.term;
+                match applied.is_some_and(is_older) {
+                    true => Err(ReadError::NoLeader),
+                    false => Ok(index),
+                }
+            }
             Some(read_index_response::Outcome::NotLeader(node)) => Err(ReadError::NotLeader(
                 Some(NodeId(node)).filter(|node| node.0 != 0),
             )),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::config::Timing;
 use super::deferred_commit::DeferredCommit;
+use super::divergence::OwnLog;
 use super::full_disk::FullDisk;
 use super::instance::{CurrentInstance, Instance};
 use super::leadership::Leadership;
@@ -341,6 +342,11 @@ impl Replica {
         self.instance
             .with(|instance| instance.log.committed())
             .flatten()
+    }
+
+    /// What a leader's messages are compared with, while Raft runs.
+    pub(super) fn own_log(&self) -> Option<OwnLog> {
+        self.instance.with(|instance| instance.log.own_log())?
     }
 
     /// Waits while the entry at `index` is in the log and not yet on the disk.

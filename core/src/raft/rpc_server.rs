@@ -15,14 +15,16 @@ use tonic::Status;
 
 use super::apply_batch::check_known;
 use super::convert;
+use super::divergence::Divergence;
 use super::journal::PeerPosition;
-use super::message_checks::{append_in, check_beyond, check_led, vote_in};
+use super::message_checks::{append_in, check_led, named_ids, vote_in};
 use super::pace::micros;
 use super::proposer::{ProposeError, Proposer};
 use super::read_index::{ReadError, ReadIndex};
 use super::replica::Replica;
 use super::response_codec::response_out;
-use super::types::{NodeRaft, Snapshot, SnapshotMeta, Types};
+use super::stores::StartError;
+use super::types::{LogId, NodeRaft, Snapshot, SnapshotMeta, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::peer::{
@@ -68,8 +70,9 @@ impl PeerService {
         let own = self.replica.vote();
         let mut append = append_in(leader, &message, own.as_ref()).map_err(malformed)?;
         let term = append.vote.leader_id.term;
-        drop(message);
         let raft = self.checked_raft()?;
+        self.check_agrees(&append.vote, named_ids(&message))?;
+        drop(message);
         let unknown = append
             .entries
             .iter()
@@ -86,7 +89,7 @@ impl PeerService {
         }
         if let (AppendEntriesResponse::Success, Some(error)) = (&response, unknown) {
             let refused = Status::failed_precondition(error.to_string());
-            self.replica.problem().note_unknown(error);
+            self.replica.problem().note_fatal(error.into());
             return Err(refused);
         }
         // The leader counts its own disk towards the quorum, but sends no acknowledgement for it.
@@ -115,6 +118,24 @@ impl PeerService {
             held_micros: micros(runtime::now() - arrived),
             sync_micros: micros(self.replica.usual_sync()),
         })
+    }
+
+    /// Checks the ids that a leader has named against this node's log. A divergence stops the node.
+    fn check_agrees(&self, vote: &Vote, named: impl Iterator<Item = LogId>) -> Result<(), Status> {
+        let own = self.replica.own_log();
+        let Some(divergence) = own.and_then(|own| own.divergence(vote, named)) else {
+            return Ok(());
+        };
+        // Neither of two leaders of one term deposes the other. The side with a quorum goes on.
+        let goes_on = matches!(divergence, Divergence::SecondLeader(_))
+            && self.replica.leadership().is_in_touch();
+        let leader = self.replica.peers().name(vote.leader_id.voted_for);
+        let error = StartError::Diverged { leader, divergence };
+        let refusal = Status::failed_precondition(error.to_string());
+        if !goes_on {
+            self.replica.problem().note_fatal(error);
+        }
+        Err(refusal)
     }
 
     fn proposer(&self) -> Result<Proposer, Status> {
@@ -171,6 +192,9 @@ impl PeerService {
     /// acknowledged entries, the leader would see its log go back. openraft's leader then panics in
     /// a debug build and retries for ever in a release build.
     fn checked_raft(&self) -> Result<NodeRaft, Status> {
+        if self.replica.problem().is_fatal() {
+            return Err(not_running());
+        }
         if let Some(raft) = self.replica.checked_raft() {
             return Ok(raft);
         }
@@ -339,7 +363,7 @@ impl PeerService {
         }
         let last_log_id = convert::numbered(head.last.as_ref()).map_err(malformed)?;
         check_led(vote.leader_id.term, last_log_id).map_err(malformed)?;
-        check_beyond(self.replica.known_committed(), last_log_id).map_err(malformed)?;
+        self.check_agrees(&vote, last_log_id.into_iter())?;
         convert::numbered(head.membership_id.as_ref()).map_err(malformed)?;
         let mut incoming = self.replica.receive_snapshot().map_err(stopped)?;
         while let Some(message) = parts.next().await? {

@@ -3,12 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use super::divergence::Divergence;
 use super::journal::{Journal, PeerPosition};
 use super::log::Log;
 use crate::ids::NodeId;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{self, State, StateError};
+use crate::storage::data_dir::Unfit;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// How a replica's stores are opened.
@@ -43,16 +45,22 @@ pub enum StartError {
     State(#[from] StateError),
     /// This node's disk was rolled back to an older state.
     #[error(
-        "{peer} remembers that this node acknowledged more than its disk holds ({remembered}): the disk was put \
-         back to an older state. Keep the directory. If `quorate status` on another node shows a leader, remove \
-         this node there, move this directory aside and join anew. If no node has newer data, run `quorate \
-         recover` on the one with the newest"
+        "{peer} remembers that this node acknowledged more than its disk holds ({remembered}): {}",
+        Unfit::Outdated
     )]
     Forgotten {
         /// The name of the peer that remembers.
         peer: String,
         /// The position that it remembers.
         remembered: PeerPosition,
+    },
+    /// The leader lacks entries that this node has committed.
+    #[error("the leader {leader} {divergence}: {}", Unfit::Diverged)]
+    Diverged {
+        /// The name of the leader.
+        leader: String,
+        /// The contradiction.
+        divergence: Divergence,
     },
     /// Raft refused to start.
     #[error("raft: {0}")]
@@ -65,7 +73,9 @@ impl StartError {
     pub fn is_final(&self) -> bool {
         matches!(
             self,
-            Self::State(StateError::UnknownCommand { .. }) | Self::Forgotten { .. }
+            Self::State(StateError::UnknownCommand { .. })
+                | Self::Forgotten { .. }
+                | Self::Diverged { .. }
         )
     }
 

@@ -18,11 +18,13 @@ over_both_engines![
     older_image_behind_a_partition_does_not_vote,
     older_image_waits_for_the_leader_that_others_hear,
     older_image_waits_for_a_leader_that_comes_back,
+    voter_that_starts_as_the_leader_dies_serves_within_five_seconds,
     older_image_is_refused_when_all_start_at_once,
     older_image_elects_nobody_who_lacks_an_entry,
     refused_image_stays_refused_without_the_node_that_remembers,
     voter_with_the_image_of_a_spare_does_not_vote,
     standby_with_the_image_of_a_spare_does_not_start_a_log,
+    voter_with_writes_that_the_others_lost_stops_for_good,
     node_without_its_log_does_not_start,
     damage_that_would_take_the_quorum_is_skipped,
 ];
@@ -178,6 +180,62 @@ fn older_image_waits_for_a_leader_that_comes_back<E: Engine>() {
                 cluster.assert_sound();
             },
         );
+    }
+}
+
+/// The price of that wait. A sound voter starts just as the leader dies for good. The wait and the
+/// election together stay within the rule of progress, with half a second for the start and for the
+/// client.
+fn voter_that_starts_as_the_leader_dies_serves_within_five_seconds<E: Engine>() {
+    for seed in 1..4 {
+        let seed = Seed::new(seed);
+        in_cluster::<E, _>(seed, Options::none(3), Keep::Last(60), |cluster| {
+            let leader = cluster.leader().expect("the cluster has formed");
+            let restarted = leader % 3 + 1;
+            let _ = cluster.node(leader).crash();
+            let _ = cluster.node(restarted).kill().start();
+            cluster.advance(Duration::from_millis(4_500));
+            let written = cluster.put_within(restarted, "key", "value", Duration::from_millis(200));
+            assert_eq!(written, Ok(()), "seed {seed}");
+        });
+    }
+}
+
+/// The loss that the rollback check admits: the only voter that remembers stays away, and the two
+/// others go on without its last writes. Their log may be shorter or longer than that voter's. If
+/// they have also forgotten an election, they elect a second leader of its term.
+fn voter_with_writes_that_the_others_lost_stops_for_good<E: Engine>() {
+    for (later_writes, forgets_election) in [(1, false), (30, false), (30, true)] {
+        in_cluster::<E, _>(Seed::new(40), Options::none(3), Keep::Last(60), |cluster| {
+            let (first, [second, absent], mut image) = newest_image(cluster);
+            let _ = cluster.node(absent).crash();
+            let (mut holder, mut forgetful) = (first, second);
+            if forgets_election {
+                image = cluster.world().machine(HostId::new(first)).disk().save();
+                assert_eq!(cluster.transfer_leadership(first, second), Ok(()));
+                (holder, forgetful) = (second, first);
+            }
+            write(cluster, holder, "lost");
+            cluster.advance(Duration::from_secs(2));
+            let _ = cluster.node(holder).kill();
+            cluster.world().put_back(HostId::new(forgetful), image);
+            let _ = cluster.node(absent).start();
+            cluster.advance(Duration::from_secs(10));
+            assert_eq!(cluster.put_many(absent, later_writes), later_writes);
+            assert_eq!(cluster.get(absent, "lost0"), None);
+
+            let _ = cluster.node(holder).start();
+            cluster.advance(Duration::from_secs(5));
+            assert!(refusal(cluster, holder).contains("has lost writes"));
+            assert!(cluster.put(absent, "key", "value").is_ok());
+
+            // The node remembers without its peers.
+            let _ = cluster.partition(&[holder]);
+            let _ = cluster.node(holder).crash().start();
+            cluster.advance(Duration::from_secs(5));
+            assert!(refusal(cluster, holder).contains("has lost writes"));
+            assert_eq!(cluster.findings().1, [], "no node panics");
+        });
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::ids::LogIndex;
-use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord};
+use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord, Unfit};
 
 /// The file `identity.json` of a running node, and the directory that it is in.
 pub(crate) struct RecordFile {
@@ -57,14 +57,14 @@ impl RecordFile {
         })
     }
 
-    /// Records that the data here are older than what other members count on, and returns the
+    /// Records that the data here do not fit those of the other members, and returns the
     /// error with which every start is refused from now on. If the file cannot be written, the next
     /// start has to find it out again.
-    pub(crate) fn write_outdated(&self) -> DirectoryError {
-        if let Err(error) = self.write(|record| record.outdated = true) {
-            tracing::error!(%error, "cannot write down that this directory is outdated");
+    pub(crate) fn write_unfit(&self, reason: Unfit) -> DirectoryError {
+        if let Err(error) = self.write(|record| record.unfit = Some(reason)) {
+            tracing::error!(%error, "cannot write down that this directory must not be used again");
         }
-        self.directory.outdated(self.record().name.clone())
+        self.directory.unfit(self.record().name.clone(), reason)
     }
 
     fn write(&self, change: impl FnOnce(&mut NodeRecord)) -> Result<(), DirectoryError> {

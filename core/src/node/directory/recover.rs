@@ -129,7 +129,7 @@ pub enum RecoverError {
     },
     /// The node cannot be started again, and its cluster may work without it.
     #[error(
-        "this node has lost its key, its certificate or its log, or its disk was put back to an older state. So it cannot return to its cluster, and {answering} other voters answer. \
+        "this node has lost its key, its certificate or its log, its disk was put back to an older state, or its log contradicts the leader's. So it cannot return to its cluster, and {answering} other voters answer. \
          If `quorate status` there shows a leader, move this directory aside and join this machine anew. If it shows none, stop \
          them, and run `quorate recover` on every survivor, this one included: it finds the newest copy"
     )]
@@ -252,7 +252,7 @@ impl StoppedNode {
         let IdentityParts { key, .. } = parts;
         let survivor = Survivor {
             voters,
-            can_return: found.is_some() && log.is_whole() && !record.outdated,
+            can_return: found.is_some() && log.is_whole() && record.unfit.is_none(),
             record,
             extent,
             revision: state.revision().0,

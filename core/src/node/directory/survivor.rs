@@ -160,7 +160,7 @@ mod tests {
                 name: "a".to_owned(),
                 holds_log: true,
                 elects_from: LogIndex(0),
-                outdated: false,
+                unfit: None,
             },
             can_return: true,
             extent: Extent { term, index },

@@ -10,6 +10,7 @@ use crate::node::members::role_transition::RoleTransition;
 use crate::raft::replica::Replica;
 use crate::raft::stores::StartError;
 use crate::runtime::{self, Instant};
+use crate::storage::data_dir::Unfit;
 
 /// Starts Raft again after an error of the disk, once the disk can be written. Lets the node vote
 /// as soon as enough peers have said what they remember of it.
@@ -20,8 +21,8 @@ pub(crate) struct RaftKeeper {
 }
 
 impl RaftKeeper {
-    /// Runs until a peer remembers more than this node holds, or until the log holds an entry that
-    /// this version does not know.
+    /// Runs until a peer remembers more than this node holds, until the leader contradicts the log,
+    /// or until an entry is unknown to this version.
     pub(crate) async fn run(self) -> StartError {
         match self.keep_running().await {
             Ok(never) => match never {},
@@ -35,8 +36,12 @@ impl RaftKeeper {
         let mut stalled = false;
         loop {
             runtime::next_round(round).await;
-            if let Some(unknown) = replica.problem().take_unknown() {
-                return Err(unknown);
+            if let Some(error) = replica.problem().take_fatal() {
+                if matches!(error, StartError::Diverged { .. }) {
+                    // After another start a snapshot could replace the only copy of some writes.
+                    let _refusal = self.record.write_unfit(Unfit::Diverged);
+                }
+                return Err(error);
             }
             stalled = self.note_stall(stalled);
             self.leave_stalled_disk().await;
@@ -94,7 +99,7 @@ impl RaftKeeper {
     pub(crate) async fn compare_memory(&self, deadline: Instant) -> Result<(), StartError> {
         let compared = self.replica.rollback_check().run(deadline).await;
         if compared.is_err() {
-            let _refusal = self.record.write_outdated();
+            let _refusal = self.record.write_unfit(Unfit::Outdated);
         }
         compared
     }

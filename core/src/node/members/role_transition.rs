@@ -28,6 +28,7 @@ use crate::raft::replica::Replica;
 use crate::raft::stores::{Stores, make_stores};
 use crate::runtime;
 use crate::runtime::fault_point;
+use crate::storage::data_dir::Unfit;
 
 /// Gives the node the databases that its role needs.
 pub(crate) struct RoleTransition {
@@ -148,7 +149,7 @@ impl RoleTransition {
     /// when it was a spare.
     fn lacks_its_log(&self, path: &'static str) -> NodeError {
         runtime::observe(|| Event::Recovered { path });
-        self.record.write_outdated().into()
+        self.record.write_unfit(Unfit::Outdated).into()
     }
 
     async fn create_log(&self) -> Result<(), NodeError> {

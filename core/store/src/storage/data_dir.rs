@@ -16,8 +16,8 @@ use super::file_names::{
     CA_KEY, IDENTITY, LEFT_PREFIX, LOCK, LOG_HEAD, MEMBER_VIEW, NODE_CERTIFICATE, NODE_KEY, PROBE,
     RESERVE, STAGING, STATE_DATABASE, is_ours, is_store,
 };
-pub use super::node_record::NodeRecord;
 use super::node_record::RecordError;
+pub use super::node_record::{NodeRecord, Unfit};
 use super::sqlite::Databases;
 use super::staging::{self, Origin, Staging};
 use crate::runtime::{Access, Disk, Found, Lock};
@@ -147,20 +147,25 @@ impl Directory {
     /// When a start is not allowed. The message names the directory and the way out.
     pub fn inspect(&self, beginning: Beginning) -> Result<Option<NodeRecord>, DirectoryError> {
         match self.look(beginning)? {
-            Some(NodeRecord { outdated, name, .. }) if outdated => Err(self.outdated(name)),
+            Some(NodeRecord {
+                unfit: Some(reason),
+                name,
+                ..
+            }) => Err(self.unfit(name, reason)),
             record => Ok(record),
         }
     }
 
-    /// The error for a directory that was rolled back to an older state.
-    pub fn outdated(&self, name: String) -> DirectoryError {
-        DirectoryError::Outdated {
+    /// The error for a directory whose data do not fit the cluster of the node `name`.
+    pub fn unfit(&self, name: String, reason: Unfit) -> DirectoryError {
+        DirectoryError::Unfit {
+            reason,
             directory: self.shown(),
             name,
         }
     }
 
-    /// Like [`Directory::inspect`], but accepts outdated data: a recovery compares them with those
+    /// Like [`Directory::inspect`], but accepts unfit data: a recovery compares them with those
     /// of other nodes by itself.
     ///
     /// # Errors

@@ -6,6 +6,7 @@
 use std::io;
 
 use super::FORMAT;
+use super::node_record::Unfit;
 use super::staging::Origin;
 use crate::ids::ClusterId;
 
@@ -94,14 +95,11 @@ pub enum DirectoryError {
         /// The file.
         file: &'static str,
     },
-    /// The directory was rolled back to an older state.
-    #[error(
-        "{directory}: the data of node {name} are older than what the cluster counts on, so the disk \
-         was put back to an older state. Keep the directory. If `quorate status` on another node \
-         shows a leader, remove node {name} there, move this directory aside and join anew. If no \
-         node has newer data, run `quorate recover` on the one with the newest"
-    )]
-    Outdated {
+    /// The data do not fit the cluster any more.
+    #[error("{directory}: node {name} cannot return to its cluster, because {reason}")]
+    Unfit {
+        /// How the data differ.
+        reason: Unfit,
         /// The directory.
         directory: String,
         /// The node that owns it.

@@ -16,9 +16,29 @@ pub struct NodeRecord {
     /// again from the beginning holds old configurations, and in one of them the node may have been
     /// the only voter.
     pub elects_from: LogIndex,
-    /// Whether the data were found to be older than what other nodes count on. This stays set until
-    /// another node owns the directory.
-    pub outdated: bool,
+    /// Why the node must not run on these data. This stays set until another node owns the
+    /// directory.
+    pub unfit: Option<Unfit>,
+}
+
+/// Why a node's data do not fit its cluster any more. The text says what an operator can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unfit {
+    /// The data are older than what other nodes count on.
+    #[error(
+        "the disk was put back to an older state. Keep the directory. If `quorate status` on \
+         another node shows a leader, remove this node there, move this directory aside and join \
+         anew. If no node has newer data, run `quorate recover` on the one with the newest"
+    )]
+    Outdated,
+    /// The node has committed entries that the cluster has lost.
+    #[error(
+        "the cluster has lost writes that this node holds, and has gone on without them. Keep the \
+         directory: it may be their only copy. If `quorate status` on another node shows a leader, \
+         remove this node there, move this directory aside and join anew. Otherwise stop all \
+         nodes, and run `quorate recover` on the one whose data shall stay"
+    )]
+    Diverged,
 }
 
 /// `identity.json` as it is stored. Ids are strings, because JSON numbers lose the last digits of
@@ -33,6 +53,9 @@ struct IdentityFile {
     holds_log: bool,
     elects_from: u64,
     outdated: bool,
+    /// Absent unless it is set, so that the checksums of older files hold.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    diverged: bool,
     /// Covers the other fields.
     checksum: u32,
 }
@@ -71,7 +94,7 @@ impl NodeRecord {
             name: name.to_owned(),
             holds_log,
             elects_from: LogIndex(0),
-            outdated: false,
+            unfit: None,
         }
     }
 
@@ -102,7 +125,10 @@ impl NodeRecord {
             name: file.name,
             holds_log: file.holds_log,
             elects_from: LogIndex(file.elects_from),
-            outdated: file.outdated,
+            unfit: match (file.diverged, file.outdated) {
+                (true, _) => Some(Unfit::Diverged),
+                (false, outdated) => outdated.then_some(Unfit::Outdated),
+            },
         })
     }
 
@@ -116,7 +142,8 @@ impl NodeRecord {
             name: self.name.clone(),
             holds_log: self.holds_log,
             elects_from: self.elects_from.0,
-            outdated: self.outdated,
+            outdated: self.unfit == Some(Unfit::Outdated),
+            diverged: self.unfit == Some(Unfit::Diverged),
             checksum: 0,
         };
         file.checksum = file.expected_checksum();
@@ -139,7 +166,7 @@ mod tests {
             name: "rack-1".to_owned(),
             holds_log: true,
             elects_from: LogIndex(70),
-            outdated: false,
+            unfit: None,
         };
         let written = record.encode();
         assert_eq!(NodeRecord::decode(&written), Ok(record.clone()));

@@ -14,7 +14,7 @@ fn record() -> NodeRecord {
         name: "one".to_owned(),
         holds_log: true,
         elects_from: LogIndex(7),
-        outdated: false,
+        unfit: None,
     }
 }
 
@@ -129,7 +129,7 @@ fn no_error_advises_to_delete_databases() {
         assert!(lost, "{refused}");
     }
     let outdated = NodeRecord {
-        outdated: true,
+        unfit: Some(Unfit::Outdated),
         ..record()
     };
     directory.write_identity(&outdated).unwrap();
@@ -329,13 +329,13 @@ fn what_was_found_outdated_stays_refused_until_another_node_lives_there() {
     let parent = tempfile::tempdir().unwrap();
     let directory = settled(&parent);
     let outdated = NodeRecord {
-        outdated: true,
+        unfit: Some(Unfit::Outdated),
         ..record()
     };
     directory.write_identity(&outdated).unwrap();
     for _ in 0..2 {
         let refused = directory.inspect(Beginning::Existing);
-        assert!(matches!(refused, Err(DirectoryError::Outdated { .. })));
+        assert!(matches!(refused, Err(DirectoryError::Unfit { .. })));
     }
     assert_eq!(
         directory.look(Beginning::Existing).unwrap(),
