@@ -49,8 +49,6 @@ const FILES: &[(&str, &str)] = files![
     "overload",
     "intruders",
     "swarm",
-    "list_append",
-    "bank",
     "sql",
 ];
 

@@ -75,7 +75,7 @@ impl Coverage {
         let requests: BTreeSet<String> = succeeded
             .map(|operation| operation.function.as_str().to_owned())
             .collect();
-        for kind in BTreeSet::from_iter(run.injected.iter().map(|fault| fault.kind)) {
+        for kind in BTreeSet::from_iter(run.evidence.injected.iter().map(|fault| fault.kind)) {
             let met = self.met.entry(kind).or_default();
             if kind.strikes().iter().any(|count| raised.contains(count)) {
                 for request in &requests {

@@ -8,10 +8,9 @@ use quorate_sim::cluster::Cluster;
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{Fault, Kind, Schedule, Targets};
 use quorate_sim::host::HostId;
-use quorate_sim::seed::Seed;
 use quorate_sim::world::{Outcome, SimulatedTime, World};
 
-use crate::scenario::{Expect, Listed, Scenario, Target};
+use crate::scenario::{Expect, Listed, Setup, Target};
 
 /// A cluster to which faults can be done.
 pub trait ClusterUnderTest {
@@ -46,8 +45,8 @@ pub trait ClusterUnderTest {
 ///
 /// Returns the faults with all details, also those that found no target. A scenario that lists them
 /// and draws none has the same run.
-pub fn disturb(cluster: &mut dyn ClusterUnderTest, scenario: &Scenario, seed: Seed) -> Vec<Listed> {
-    let options = scenario.options(seed);
+pub fn disturb(cluster: &mut dyn ClusterUnderTest, setup: &Setup<'_>) -> Vec<Listed> {
+    let (scenario, options) = (setup.scenario, &setup.options);
     let machines = Vec::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
     let mut round = Vec::from_iter(scenario.listed.iter().flat_map(Listed::repetitions));
     round.sort_by_key(|fault| fault.at);
@@ -55,11 +54,11 @@ pub fn disturb(cluster: &mut dyn ClusterUnderTest, scenario: &Scenario, seed: Se
     let mut disturbance = Disturbance {
         begun: cluster.now(),
         cluster,
-        plan: Schedule::new(&options, &machines, seed),
+        plan: Schedule::new(options, &machines, setup.seed),
         expect: scenario.expect,
         injected: Vec::new(),
     };
-    let (marks, length) = (scenario.marks(seed), scenario.time.faults);
+    let (marks, length) = (setup.marks(), scenario.time.faults);
     let mut now = Duration::ZERO;
     loop {
         let has_struck = disturbance.cluster.has_struck(&marks);
@@ -94,7 +93,7 @@ pub fn disturb(cluster: &mut dyn ClusterUnderTest, scenario: &Scenario, seed: Se
 }
 
 /// Whether a drawn fault may take the leader as its target. A third of these do, because most
-/// bugs need a leader in trouble. The plan alone knows where damage is allowed.
+/// bugs need a fault at the leader. The plan alone knows where damage is allowed.
 fn may_aim_at_leader(kind: Kind) -> bool {
     matches!(Targets::of(kind), Targets::One | Targets::Side)
         && !Kind::DAMAGING.contains(&kind)

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_jepsen_style::check::replay::Recording;
 use quorate_reports::RunDocument;
 use quorate_reports::document::{Clock, Fault, LogLine};
-use quorate_sim::seed::Seed;
 
 use crate::lanes::Lanes;
 use crate::run::Run;
-use crate::scenario::Scenario;
-use crate::workload::order;
+use crate::scenario::Setup;
 
 /// Silent errors of disks. The trace does not have their times, only their number.
 const SILENT: [&str; 4] = [
@@ -21,27 +20,22 @@ const SILENT: [&str; 4] = [
 
 /// The document of a run whose recording holds every event.
 #[must_use]
-pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
+pub fn document(run: &Run, setup: &Setup<'_>) -> RunDocument {
     let history = &run.history;
     let mut document = RunDocument::new(run.report.clone()).judged(history, &run.judged);
     if run.history.is_empty() {
         // The clients did not come back with what they had recorded.
         document.operations = None;
-    } else if let Some(order) = scenario
-        .workload
-        .usage()
-        .requests
-        .and_then(|_| order(history))
-    {
-        document = document.ordered(history, &run.judged, &order);
+    } else if let Ok(recording) = Recording::of(history) {
+        document = document.ordered(history, &run.judged, &recording.order());
     }
-    let logged = run.log.iter().map(|line| LogLine {
+    let logged = run.transcript.log.iter().map(|line| LogLine {
         at: micros(line.time),
         node: line.host.to_string(),
         text: line.text.clone(),
     });
     let lanes = Lanes::of(
-        run.recording.lines.iter().map(String::as_str),
+        run.transcript.recording.lines.iter().map(String::as_str),
         logged.collect(),
     );
     let fired = &run.report.faults;
@@ -50,7 +44,7 @@ pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
         .filter_map(|name| Some((name, fired.get(*name)?)));
     let mut faults: Vec<Fault> = silent
         .map(|(name, times)| Fault {
-            from: micros(run.asked_since),
+            from: micros(run.evidence.asked_since),
             to: lanes.healed,
             what: format!("{name}, {times} times"),
         })
@@ -65,8 +59,10 @@ pub fn document(run: &Run, scenario: &Scenario) -> RunDocument {
     document.faults = Some(faults);
     document.nodes = Some(lanes.nodes);
     document.log = Some(lanes.log);
-    let options = scenario.options(Seed::new(run.report.seed));
-    let never = options.strikes().filter(|name| !fired.contains_key(*name));
+    let never = setup
+        .options
+        .strikes()
+        .filter(|name| !fired.contains_key(*name));
     let mut never: Vec<String> = never.map(str::to_owned).collect();
     never.sort();
     never.dedup();
@@ -81,6 +77,7 @@ fn micros(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use quorate_reports::{Verdict, page};
+    use quorate_sim::seed::Seed;
     use quorate_sim::trace::Keep;
 
     use super::*;
@@ -91,9 +88,10 @@ mod tests {
     #[test]
     fn page_of_a_failure_names_the_answer_who_led_and_the_fault() {
         let scenario = find("lying-disks").unwrap();
-        let run = run(scenario, Seed::new(10), EngineName::Madsim, Keep::All);
+        let setup = Setup::new(scenario, Seed::new(10), EngineName::Madsim);
+        let run = run(&setup, Keep::All);
         assert_eq!(run.report.verdict, Verdict::Fail);
-        let document = document(&run, scenario);
+        let document = document(&run, &setup);
         let nodes = document.nodes.as_ref().unwrap();
         assert_eq!(nodes.len(), 3);
         let led = nodes.iter().flat_map(|node| &node.roles);
@@ -105,7 +103,7 @@ mod tests {
                 .any(|fault| fault.what.starts_with("crash n1"))
         );
         let operations = document.operations.as_ref().unwrap();
-        assert!(operations.called[0] >= micros(run.asked_since));
+        assert!(operations.called[0] >= micros(run.evidence.asked_since));
         let log = document.log.as_ref().unwrap();
         assert!(log.iter().any(|line| line.text.starts_with("INFO ")));
         let order = document.order.as_ref().unwrap();

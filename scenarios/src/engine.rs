@@ -6,6 +6,25 @@ use std::str::FromStr;
 use quorate_sim::faults::Kind;
 use serde::{Deserialize, Serialize};
 
+/// The kinds of faults that real processes can have.
+pub(crate) const PROCESS_FAULTS: [Kind; 15] = [
+    Kind::Kill,
+    Kind::Pause,
+    Kind::Restart,
+    Kind::Lead,
+    Kind::Partition,
+    Kind::OneWay,
+    Kind::Ring,
+    Kind::Bridge,
+    Kind::Clog,
+    Kind::Loss,
+    Kind::Refuse,
+    Kind::Delay,
+    Kind::LongTail,
+    Kind::Narrow,
+    Kind::FullDisk,
+];
+
 /// What a run runs on: an engine of the simulator, or the real machine. Command lines and reports
 /// call it the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,7 +47,7 @@ impl EngineName {
     pub fn kinds(self) -> Vec<Kind> {
         match self {
             Self::Madsim | Self::Turmoil => Kind::all().collect(),
-            Self::Processes => crate::processes::KINDS.to_vec(),
+            Self::Processes => PROCESS_FAULTS.to_vec(),
         }
     }
 

@@ -31,32 +31,28 @@
 //! before the run. Nodes know nothing of the test. Clients reach them through etcd's API over the
 //! same failing network, as Kubernetes would.
 
-pub mod api;
 pub mod breach;
-pub mod calm;
 pub mod catalog;
-pub mod client;
-mod clients;
 pub mod coverage;
 pub mod disturb;
 pub mod document;
 pub mod engine;
+pub mod evidence;
+pub mod heal;
 pub mod judge;
 pub mod lanes;
 pub mod museum;
 pub mod processes;
 pub mod run;
 pub mod scenario;
-pub mod serving;
+mod serving;
 pub mod shrink;
+mod simulated;
 pub mod soak;
 pub mod sql;
 pub mod traffic;
-pub mod transactions;
-pub mod usage;
-pub mod workload;
 
 pub use document::document;
 pub use engine::EngineName;
 pub use run::{Run, run};
-pub use scenario::{Overrides, Scenario};
+pub use scenario::{Overrides, Scenario, Setup};

@@ -1,64 +1,61 @@
-//! The verdict on liveness: nodes served whenever a quorum was able, and the cluster converged.
+//! The verdicts on liveness and coverage. Nodes served whenever a quorum was able, the cluster
+//! converged, and the run has shown what its scenario is about.
 
 use std::time::Duration;
 
-use quorate_jepsen_style::check::Report;
-use quorate_jepsen_style::history::{History, Operation};
+use quorate_jepsen_style::check::replay::{Call, Recording};
+use quorate_jepsen_style::check::{Report, Verdict};
 
 use crate::breach::naming_a_node;
-use crate::calm::is_answered_since;
-use crate::judge::Evidence;
-use crate::scenario::{Expect, Scenario};
+use crate::evidence::Evidence;
+use crate::scenario::{Expect, Setup};
+
+/// The kinds of calls that show what a cluster has kept. Clients repeat each after the heal until
+/// it succeeds.
+const FINAL_CALLS: [&str; 3] = ["put", "get", "txn"];
+/// How many failed calls are shown when no call of their kind succeeded.
+const LAST_ATTEMPTS: usize = 5;
 
 /// Judges whether a cluster served when it had to, and only then.
-#[must_use]
-pub fn liveness(scenario: &Scenario, evidence: &Evidence) -> Report {
-    let failure = match (&evidence.stall, scenario.expect) {
-        (Some(stall), _) => Some(stall.to_string()),
-        (None, Expect::Convergence) => not_converged(scenario, evidence),
-        (None, Expect::Refusal) => not_refused(evidence),
-    };
-    failure.map_or_else(Report::pass, |reason| {
-        let report = match &evidence.stall {
-            None => naming_a_node(reason),
-            Some(stall) => {
-                let mut report = Report::fail(reason).during(stall.from, stall.until);
-                report.origin.node = stall.node.map(|node| node.to_string());
-                report
-            }
+pub(crate) fn liveness(expect: Expect, calls: &Recording, evidence: &Evidence) -> Report {
+    let mut report = if let Some(stall) = &evidence.stall {
+        let mut report = Report::fail(stall.to_string()).during(stall.from, stall.until);
+        report.origin.node = stall.node.map(|node| node.to_string());
+        report
+    } else {
+        let failure = match expect {
+            Expect::Convergence => not_converged(calls, evidence),
+            Expect::Refusal => not_refused(calls, evidence),
         };
-        report.with_witness(evidence.standing.lines().map(str::to_owned))
-    })
+        let Some(reason) = failure else {
+            return Report::pass();
+        };
+        naming_a_node(reason).during(evidence.healed_at, evidence.ended)
+    };
+    if evidence.is_etcd {
+        // That is no bug of safety. But nobody has seen what the cluster has kept.
+        report.verdict = Verdict::Unknown;
+    }
+    report.with_witness(evidence.standing.lines().map(str::to_owned))
 }
 
-fn not_converged(scenario: &Scenario, evidence: &Evidence) -> Option<String> {
+fn not_converged(calls: &Recording, evidence: &Evidence) -> Option<String> {
     if let Some(reason) = &evidence.stuck {
         return Some(format!("the cluster did not converge {reason}"));
     }
-    // Clients repeat each kind of request until it succeeds, unless their requests are limited.
-    let history = evidence.history.as_ref().ok()?;
-    let mut functions = scenario.workload.usage().functions.iter();
-    let refused = functions.find(|function| always_failed(history, function, evidence.calm_since));
-    let refused = refused.filter(|_| scenario.workload.operations.is_none())?;
+    let always_failed = |kind: &&str| {
+        let made = of_kind(calls, kind, evidence.healed_at);
+        !made.is_empty() && made.iter().all(|call| call.result.is_err())
+    };
+    let refused = FINAL_CALLS.into_iter().find(always_failed)?;
     Some(format!(
         "the cluster converged, and no {refused} succeeded after the heal"
     ))
 }
 
-/// Whether clients made requests of this kind since a moment, and none succeeded.
-fn always_failed(history: &History, function: &str, since: Duration) -> bool {
-    let mut asked = history.clients().filter(|operation| {
-        operation.function.as_str() == function
-            && Duration::from_nanos(operation.invoked.nanoseconds) >= since
-    });
-    let first = asked.next();
-    first.is_some_and(|first| !first.is_ok()) && !asked.any(Operation::is_ok)
-}
-
 /// A response of a cluster that has lost most copies of its data could lack acknowledged writes.
-fn not_refused(evidence: &Evidence) -> Option<String> {
-    let mut operations = evidence.history.iter().flat_map(History::clients);
-    if operations.any(|operation| is_answered_since(operation, evidence.calm_since)) {
+fn not_refused(calls: &Recording, evidence: &Evidence) -> Option<String> {
+    if needing_a_quorum(calls, evidence.healed_at).any(|call| call.result.is_ok()) {
         return Some("a client was served, although most nodes had lost data".to_owned());
     }
     match &evidence.stuck {
@@ -66,4 +63,63 @@ fn not_refused(evidence: &Evidence) -> Option<String> {
         Some(_) if evidence.lost_quorum => None,
         Some(reason) => Some(format!("the cluster did not converge {reason}")),
     }
+}
+
+/// Judges whether the run has shown something: responses, and the effects of its faults.
+pub(crate) fn coverage(setup: &Setup<'_>, calls: &Recording, evidence: &Evidence) -> Report {
+    // `liveness` judges a cluster that did not converge. It may be right to serve nothing.
+    let (since, when) = match evidence.stuck {
+        None => (evidence.healed_at, "after the heal"),
+        Some(_) => (evidence.asked_since, "in the whole run"),
+    };
+    for kind in FINAL_CALLS {
+        let made = of_kind(calls, kind, since);
+        let errors = made.iter().map(|call| {
+            let error = call.result.as_ref().err()?;
+            Some(format!("{call}: {}", error.text))
+        });
+        if let Some(mut lines) = errors.collect::<Option<Vec<_>>>() {
+            lines.drain(..lines.len().saturating_sub(LAST_ATTEMPTS));
+            return Report::unknown(format!("no {kind} has succeeded {when}"))
+                .during(since, evidence.ended)
+                .with_witness(lines);
+        }
+    }
+    not_struck(setup, evidence).map_or_else(Report::pass, |reason| {
+        let marks = setup.marks().join(", ");
+        Report::unknown(reason)
+            .during(evidence.asked_since, evidence.healed_at)
+            .with_witness([format!("the faults that count: {marks}")])
+    })
+}
+
+/// Why the counts of a run do not show what its scenario is about, if they do not.
+fn not_struck(setup: &Setup<'_>, evidence: &Evidence) -> Option<String> {
+    let count = |name: &str| {
+        let counted = evidence.fired.get(name).or(evidence.told.get(name));
+        counted.copied().unwrap_or(0)
+    };
+    let marks = setup.marks();
+    if !marks.is_empty() && marks.iter().all(|mark| count(mark) == 0) {
+        return Some("no fault of the scenario has struck".to_owned());
+    }
+    let mut needs = setup.scenario.needs.iter();
+    let (name, least) = needs.find(|(name, least)| count(name) < **least)?;
+    Some(format!(
+        "the count of {name} is {}, and the scenario needs {least}",
+        count(name)
+    ))
+}
+
+/// The linearizable calls that began at a moment or later. A node serves other calls alone.
+fn needing_a_quorum(recording: &Recording, since: Duration) -> impl Iterator<Item = &Call> {
+    recording.calls.iter().filter(move |call| {
+        Duration::from_nanos(call.began) >= since
+            && call.request.is_linearizable(&recording.conditions)
+    })
+}
+
+fn of_kind<'a>(recording: &'a Recording, kind: &str, since: Duration) -> Vec<&'a Call> {
+    let calls = needing_a_quorum(recording, since);
+    calls.filter(|call| call.kind() == kind).collect()
 }

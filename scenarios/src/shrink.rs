@@ -17,8 +17,8 @@ use quorate_sim::trace::Keep;
 
 use crate::engine::EngineName;
 use crate::run::{Run, run};
-use crate::scenario::{Expect, Faults, Scenario, Sql, WorkloadKind};
-use crate::traffic::Kind;
+use crate::scenario::{Expect, Faults, RequestKind, Scenario, Setup, Sql};
+use crate::traffic::stated;
 
 /// So few operations are read at a glance.
 const FEW: u64 = 10;
@@ -57,7 +57,7 @@ pub fn shrink(
         reason = "the bound is on real time, and no run sees it"
     )]
     let begun = Instant::now();
-    let first = run(scenario, seed, engine, Keep::Last(1));
+    let first = run(&Setup::new(scenario, seed, engine), Keep::Last(1));
     let mut search = Search {
         failure: failures(&first).into_iter().next()?,
         best: scenario.clone(),
@@ -137,7 +137,7 @@ impl Search {
             return false;
         }
         self.runs += 1;
-        let ran = run(&candidate, seed, self.engine, Keep::Last(1));
+        let ran = run(&Setup::new(&candidate, seed, self.engine), Keep::Last(1));
         let fails = failures(&ran).contains(&self.failure);
         if fails {
             (self.best, self.run, self.seed) = (candidate, ran, seed);
@@ -147,7 +147,10 @@ impl Search {
 
     /// Replaces what the seed has drawn by the same values, stated.
     fn list_faults(&mut self) {
-        let (options, listed) = (self.best.options(self.seed), self.run.injected.clone());
+        let (options, listed) = (
+            self.best.options(self.seed),
+            self.run.evidence.injected.clone(),
+        );
         self.attempt(|scenario| {
             scenario.cluster.nodes = Some(options.nodes);
             scenario.cluster.reserve = Some(options.reserve);
@@ -165,14 +168,8 @@ impl Search {
 
     /// The same for the kinds of requests.
     fn list_requests(&mut self) {
-        if self.best.workload.kind == WorkloadKind::Api {
-            let seed = self.seed.labelled("workload").number();
-            let stated = self.best.workload.traffic().stated(seed);
-            self.attempt(|scenario| {
-                scenario.workload.requests = stated.requests;
-                scenario.workload.authentication = stated.authentication;
-            });
-        }
+        let workload = stated(&self.best.workload, self.seed);
+        self.attempt(|scenario| scenario.workload = workload);
     }
 
     /// Drops half of the kinds of requests, then quarters, down to single ones.
@@ -184,7 +181,7 @@ impl Search {
         while size > 1 {
             size = size.div_ceil(2);
             for dropped in kinds.clone().chunks(size) {
-                let stays = |kind: &Kind| !dropped.contains(kind);
+                let stays = |kind: &RequestKind| !dropped.contains(kind);
                 // An empty list would mean all kinds.
                 if kinds.iter().any(stays)
                     && self.attempt(|scenario| scenario.workload.requests.retain(stays))
@@ -219,7 +216,7 @@ impl Search {
 
     fn shorten(&mut self) {
         self.attempt(|scenario| {
-            scenario.time.calm = scenario.time.calm.min(Duration::from_secs(1));
+            scenario.time.healed = scenario.time.healed.min(Duration::from_secs(1));
         });
         if !self.may_change_faults() {
             return;
@@ -335,7 +332,7 @@ impl Search {
         }
         Shrunk {
             scenario,
-            faults: self.run.injected.len(),
+            faults: self.run.evidence.injected.len(),
             report: self.run.report,
             operations,
             runs: self.runs,

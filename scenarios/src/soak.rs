@@ -49,7 +49,7 @@ pub enum Sharing {
 /// A run of a soak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Turn {
-    /// The place of the scenario among the weights of the [`Rota`].
+    /// The place of the scenario among the weights of the [`Schedule`].
     pub scenario: usize,
     /// The seed.
     pub seed: Seed,
@@ -60,7 +60,7 @@ pub struct Turn {
 /// Yields the runs of a soak. Each scenario runs the seeds of the shard in order, and each seed in
 /// all engines.
 #[derive(Debug, Clone)]
-pub struct Rota {
+pub struct Schedule {
     accounts: Vec<Account>,
     sharing: Sharing,
     /// The first seed of the shard.
@@ -93,7 +93,7 @@ impl Account {
     }
 }
 
-impl Rota {
+impl Schedule {
     /// The runs of scenarios with these weights. A weight of 0 counts as 1.
     #[must_use]
     pub fn new(
@@ -135,7 +135,7 @@ impl Rota {
     }
 }
 
-impl Iterator for Rota {
+impl Iterator for Schedule {
     type Item = Turn;
 
     fn next(&mut self) -> Option<Turn> {
@@ -162,15 +162,15 @@ impl Iterator for Rota {
 mod tests {
     use super::*;
 
-    fn rota(weights: &[u32], sharing: Sharing, seeds: Range<u64>, shard: &str) -> Rota {
+    fn schedule(weights: &[u32], sharing: Sharing, seeds: Range<u64>, shard: &str) -> Schedule {
         let (shard, worlds) = (shard.parse().unwrap(), EngineName::ALL.to_vec());
-        Rota::new(weights.iter().copied(), sharing, &seeds, shard, worlds)
+        Schedule::new(weights.iter().copied(), sharing, &seeds, shard, worlds)
     }
 
     #[test]
     fn every_seed_runs_in_every_scenario_and_every_world() {
-        let rota = rota(&[1, 9], Sharing::Seeds, 1..3, "0/1");
-        assert_eq!(rota.runs(), 8);
+        let schedule = schedule(&[1, 9], Sharing::Seeds, 1..3, "0/1");
+        assert_eq!(schedule.runs(), 8);
         let in_both = |(scenario, seed)| {
             let seed = Seed::new(seed);
             EngineName::ALL.map(|world| Turn {
@@ -180,13 +180,13 @@ mod tests {
             })
         };
         let expected = [(0, 1), (1, 1), (0, 2), (1, 2)].map(in_both).concat();
-        assert_eq!(rota.collect::<Vec<_>>(), expected);
+        assert_eq!(schedule.collect::<Vec<_>>(), expected);
     }
 
     #[test]
     fn shards_share_the_seeds_without_gap_or_overlap() {
         let seeds = |shard| -> Vec<u64> {
-            let turns = rota(&[1], Sharing::Seeds, 5..12, shard).step_by(2);
+            let turns = schedule(&[1], Sharing::Seeds, 5..12, shard).step_by(2);
             turns.map(|turn| turn.seed.number()).collect()
         };
         assert_eq!(seeds("0/3"), [6, 9]);
@@ -200,12 +200,12 @@ mod tests {
 
     #[test]
     fn time_is_shared_by_weight_whatever_a_run_costs() {
-        let mut rota = rota(&[1, 1, 4], Sharing::Time, 0..u64::MAX, "0/1");
+        let mut schedule = schedule(&[1, 1, 4], Sharing::Time, 0..u64::MAX, "0/1");
         let (costs, mut spent) = ([0.25, 2.0, 1.0], [0.0_f64; 3]);
         while spent.iter().sum::<f64>() < 600.0 {
-            let turn = rota.next().unwrap();
+            let turn = schedule.next().unwrap();
             spent[turn.scenario] += costs[turn.scenario];
-            rota.charge(turn, costs[turn.scenario]);
+            schedule.charge(turn, costs[turn.scenario]);
         }
         for (spent, share) in spent.into_iter().zip([100.0, 100.0, 400.0]) {
             assert!((spent - share).abs() < 5.0, "{spent} instead of {share}");

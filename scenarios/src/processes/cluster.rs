@@ -5,7 +5,6 @@ use std::time::Duration;
 use quorate::runtime;
 use quorate_sim::faults::{Fault, MemberChange};
 use quorate_sim::host::HostId;
-use quorate_sim::seed::Seed;
 use quorate_sim::world::{Outcome, World};
 use tokio::sync::oneshot;
 
@@ -14,7 +13,7 @@ use super::journal::Journal;
 use super::monitor::{self, Hash, Monitor};
 use super::world::ProcessWorld;
 use crate::disturb::ClusterUnderTest;
-use crate::scenario::Scenario;
+use crate::scenario::Setup;
 
 /// How soon a node has to serve after its first start.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
@@ -46,14 +45,13 @@ pub(super) fn spawn<T: Send + 'static>(
 impl Cluster {
     /// Creates the machines and links of a run. No process runs yet.
     pub(super) fn new(
-        scenario: &Scenario,
-        seed: Seed,
+        setup: &Setup<'_>,
         program: &Program,
         journal: &Journal,
     ) -> Result<Self, String> {
-        let nodes = Vec::from_iter((1..=scenario.options(seed).nodes).map(HostId::new));
+        let nodes = Vec::from_iter((1..=setup.options.nodes).map(HostId::new));
         Ok(Self {
-            world: ProcessWorld::new(program, journal, &nodes, &scenario.kinds(seed), seed)?,
+            world: ProcessWorld::new(program, journal, &nodes, &setup.kinds(), setup.seed)?,
             monitor: Monitor::start(&nodes, journal),
         })
     }

@@ -11,7 +11,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::log::LogLine;
 use quorate_sim::trace::{Detail, Keep, Place, Trace};
 
-use crate::judge::Evidence;
+use crate::evidence::Evidence;
 
 /// The most log lines that are kept.
 const MOST_LINES: usize = 20_000;
@@ -114,7 +114,7 @@ impl Journal {
     }
 
     /// Adds the counts and the breaches to the evidence.
-    pub(super) fn testify(&self, evidence: &mut Evidence) {
+    pub(super) fn add_to(&self, evidence: &mut Evidence) {
         let notes = lock(&self.notes);
         evidence.ended = self.now();
         evidence.fired.extend(notes.fired.clone());

@@ -45,40 +45,17 @@ mod world;
 
 use std::time::Duration;
 
-use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_sim::faults::Kind;
-use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
 pub use self::program::Program;
 
-use self::clients::Clients;
 use self::cluster::Cluster;
 use self::journal::Journal;
 use crate::disturb::disturb;
-use crate::engine::EngineName;
-use crate::judge::{Evidence, judge};
-use crate::run::{Left, Lived, Run, conclude};
-use crate::scenario::Scenario;
-
-/// The kinds of faults that this world has.
-pub const KINDS: [Kind; 15] = [
-    Kind::Kill,
-    Kind::Pause,
-    Kind::Restart,
-    Kind::Lead,
-    Kind::Partition,
-    Kind::OneWay,
-    Kind::Ring,
-    Kind::Bridge,
-    Kind::Clog,
-    Kind::Loss,
-    Kind::Refuse,
-    Kind::Delay,
-    Kind::LongTail,
-    Kind::Narrow,
-    Kind::FullDisk,
-];
+use crate::evidence::{Evidence, Transcript};
+use crate::heal::Heal;
+use crate::scenario::{Scenario, Setup};
 
 /// The kinds that need nftables.
 const FILTERED: [Kind; 7] = [
@@ -105,63 +82,27 @@ pub fn needs_filter(scenario: &Scenario) -> bool {
     })
 }
 
-/// What a run in this world varies, in one line.
-#[must_use]
-pub fn options(scenario: &Scenario, seed: Seed) -> String {
-    let options = scenario.options(seed);
-    let faults = options.faults.iter();
-    let faults = Vec::from_iter(faults.map(|(kind, weight)| format!("{}:{weight}", kind.name())));
-    let narrowed = match scenario.faults.swarm {
-        true => " swarm=only-the-kinds-of-this-world",
-        false => "",
-    };
-    format!(
-        "nodes={} faults={} every={:?} lasts={:?}{narrowed}",
-        options.nodes,
-        faults.join(","),
-        options.fault_every,
-        options.fault_lasts
-    )
-}
-
-/// Runs a scenario that [`Scenario::for_processes`] has accepted. Outside of a [`sandbox`], and if
-/// a tool fails, the verdict is *not run*.
-pub(crate) fn run(scenario: &Scenario, seed: Seed, keep: Keep) -> Run {
+/// Performs a run of a scenario that [`Scenario::for_processes`] has accepted. Outside of a
+/// [`sandbox`], and if a tool fails, the evidence has the reason instead of a history.
+pub(crate) fn perform(setup: &Setup<'_>, keep: Keep) -> (Evidence, Transcript) {
     let (journal, program) = (Journal::new(keep), sandbox::program());
-    let lived = program
+    let evidence = program
         .as_ref()
         .ok_or_else(|| "real processes run only in the sandbox of `chaos run`".to_owned())
-        .and_then(|program| live(scenario, seed, program, &journal));
-    let lived = lived.unwrap_or_else(|reason| Lived {
-        evidence: Evidence::of(Err(reason), None),
-        asked_since: Duration::ZERO,
-        injected: Vec::new(),
-    });
-    let mut judged = judge(scenario, seed, &lived.evidence);
-    if program.as_ref().is_some_and(Program::is_etcd) {
-        judged = for_safety_alone(judged);
-    }
-    let left = Left {
+        .and_then(|program| test(setup, program, &journal))
+        .unwrap_or_else(|reason| Evidence::of(Err(reason), None));
+    let transcript = Transcript {
         recording: journal.recording(),
         log: journal.log(),
         simulated: Duration::ZERO,
         cpu: cpu_time().unwrap_or_default(),
+        program: program.map(|program| program.to_string()),
     };
-    let mut run = conclude(scenario, seed, EngineName::Processes, lived, judged, left);
-    if let Some(program) = program {
-        run.report.repeat += &format!(" --target {program}");
-        run.report.options += &format!(" target={program}");
-    }
-    run
+    (evidence, transcript)
 }
 
 /// Performs the phases of a run. An error is a failure of the harness.
-fn live(
-    scenario: &Scenario,
-    seed: Seed,
-    program: &Program,
-    journal: &Journal,
-) -> Result<Lived, String> {
+fn test(setup: &Setup<'_>, program: &Program, journal: &Journal) -> Result<Evidence, String> {
     // The clients share one thread, as in a simulation. This thread injects the faults.
     let tokio = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -169,45 +110,30 @@ fn live(
         .build()
         .map_err(|error| format!("tokio does not start: {error}"))?;
     let _entered = tokio.enter();
-    let mut cluster = Cluster::new(scenario, seed, program, journal)?;
-    let (mut asked_since, mut injected) = (Duration::ZERO, Vec::new());
+    let mut cluster = Cluster::new(setup, program, journal)?;
     let mut evidence = if let Err(reason) = cluster.form() {
-        let history = Err("no client asked anything, because the cluster did not form".to_owned());
-        Evidence::of(history, Some(format!("in the beginning: {reason}")))
+        Evidence::unformed(&reason)
     } else {
-        asked_since = journal.now();
-        let mut clients = Clients::start(&mut cluster, scenario, seed, program);
-        injected = disturb(&mut cluster, scenario, seed);
+        let (time, heal, asked_since) = (setup.scenario.time, Heal::default(), journal.now());
+        let mut history = clients::start(&mut cluster, setup, program, heal.clone());
+        let injected = disturb(&mut cluster, setup);
         cluster.heal();
-        let calm_since = journal.now() - asked_since;
-        let history = clients.finish(&mut cluster, scenario);
-        let stuck = cluster.converge(scenario.time.converge).err();
-        let evidence = Evidence {
-            calm_since,
+        let healed_at = journal.now();
+        heal.announce();
+        let history = cluster.until(time.clients_end_within(), || history.try_recv().ok());
+        let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
+        let stuck = cluster.converge(time.converge).err();
+        Evidence {
+            asked_since,
+            healed_at,
+            injected,
             ..Evidence::of(history, stuck.map(|why| format!("after the heal: {why}")))
-        };
-        evidence.on_world_clock(asked_since)
+        }
     };
     cluster.finish()?;
-    journal.testify(&mut evidence);
-    Ok(Lived {
-        evidence,
-        asked_since,
-        injected,
-    })
-}
-
-/// Takes liveness out of a verdict. If the cluster did not serve in the end, nobody has seen what
-/// it has kept, so the verdict is unknown.
-fn for_safety_alone(mut judged: Report) -> Report {
-    let Some(mut liveness) = judged.parts.remove("liveness") else {
-        return judged;
-    };
-    if liveness.verdict != Verdict::Pass {
-        liveness.verdict = Verdict::Unknown;
-        judged.parts.insert("liveness".to_owned(), liveness);
-    }
-    Report::over(judged.parts)
+    evidence.is_etcd = program.is_etcd();
+    journal.add_to(&mut evidence);
+    Ok(evidence)
 }
 
 /// The CPU time of this process and of its children that have ended.

@@ -133,11 +133,10 @@ impl Scenario {
         within("cluster.round-trip", cluster.round_trip, up_to_a_second())?;
         within("cluster.sync", cluster.sync, up_to_a_second())?;
         within("time.faults", time.faults, Duration::ZERO..=DAY)?;
-        within("time.calm", time.calm, Duration::ZERO..=DAY)?;
+        within("time.healed", time.healed, Duration::ZERO..=DAY)?;
         within("time.converge", time.converge, MILLISECOND..=DAY)?;
         within("time.progress", time.progress, Duration::from_secs(1)..=DAY)?;
         within("workload.clients", self.workload.clients, 1..=1_000)?;
-        within("workload.registers", self.workload.registers, 1..=100_000)?;
         within("workload.pause", self.workload.pause, MILLISECOND..=DAY)?;
         within("sql.percent", self.sql.percent, 1..=100)?;
         within("sql.clients", self.sql.clients, 1..=30)?;
@@ -280,7 +279,7 @@ mod tests {
                 "3: `reserve` is 10; allowed are 0 to 9",
             ),
             (
-                "[time]\ncalm = '1.5s'",
+                "[time]\nhealed = '1.5s'",
                 "3: \"1.5s\" is no duration; write a whole number",
             ),
             (

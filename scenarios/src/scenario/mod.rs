@@ -8,14 +8,15 @@ mod faults;
 mod file;
 mod overrides;
 mod processes;
+mod setup;
 mod sql;
 mod time;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_sim::cluster::Disaster;
-use quorate_sim::faults::Kind;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use serde::{Deserialize, Serialize};
@@ -23,11 +24,12 @@ use serde::{Deserialize, Serialize};
 pub use self::faults::{Faults, Listed, Target};
 pub use self::file::Refusal;
 pub use self::overrides::Overrides;
+pub use self::setup::Setup;
 pub use self::sql::{Sql, SqlWorkload};
 pub use self::time::parse_duration;
+pub use self::workload::{RequestKind, Workload};
 
 use crate::engine::EngineName;
-use crate::usage::Usage;
 
 /// A cluster with its clients, faults and expectation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,9 +136,9 @@ pub struct Times {
     #[serde(with = "time")]
     pub faults: Duration,
     /// How long clients go on after the faults, at least.
-    #[serde(with = "time")]
-    pub calm: Duration,
-    /// How much longer than the calm the cluster may take to converge.
+    #[serde(with = "time", alias = "calm")]
+    pub healed: Duration,
+    /// How much longer than that the cluster may take to converge.
     #[serde(with = "time")]
     pub converge: Duration,
     /// The bound of the [rule of progress](quorate_sim::progress).
@@ -144,94 +146,26 @@ pub struct Times {
     pub progress: Duration,
 }
 
+impl Times {
+    /// How long after the heal the clients have ended for certain.
+    pub(crate) fn clients_end_within(self) -> Duration {
+        self.healed + self.converge + Duration::from_secs(60)
+    }
+}
+
 impl Default for Times {
     fn default() -> Self {
         Self {
             faults: Duration::from_secs(12),
-            calm: Duration::from_secs(3),
+            healed: Duration::from_secs(3),
             converge: Duration::from_secs(60),
             progress: Duration::from_secs(5),
         }
     }
 }
 
-/// How many clients there are, and what they do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Workload {
-    /// The kind of their requests.
-    pub kind: WorkloadKind,
-    /// How many clients there are at a time.
-    pub clients: u32,
-    /// How many registers they use at a time.
-    pub registers: u64,
-    /// The mean pause between two requests, over all clients.
-    #[serde(with = "time")]
-    pub pause: Duration,
-    /// The most operations of a run. In the kind `api` an operation is a few calls in a row.
-    pub operations: Option<u64>,
-    /// For the kind `api`: the kinds of requests. By default the seed draws them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub requests: Vec<crate::traffic::Kind>,
-    /// For the kind `api`: whether authentication is on. By default the seed draws it.
-    pub authentication: Option<bool>,
-}
-
-impl Default for Workload {
-    fn default() -> Self {
-        Self {
-            kind: WorkloadKind::Registers,
-            clients: 8,
-            registers: 3,
-            pause: Duration::from_millis(50),
-            operations: None,
-            requests: Vec::new(),
-            authentication: None,
-        }
-    }
-}
-
-/// The workloads by name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum WorkloadKind {
-    /// Every call of the etcd API.
-    Api,
-    /// Transactions that append to lists.
-    ListAppend,
-    /// Transfers between accounts.
-    Bank,
-    /// Reads, writes and transactions on a few keys.
-    Registers,
-}
-
-impl Workload {
-    /// The settings of the kind `api`.
-    #[must_use]
-    pub fn traffic(&self) -> crate::traffic::Settings {
-        crate::traffic::Settings {
-            clients: self.clients,
-            pause: self.pause,
-            operations: self.operations,
-            requests: self.requests.clone(),
-            authentication: self.authentication,
-        }
-    }
-
-    /// The requests of this workload, and their judge.
-    #[must_use]
-    pub const fn usage(&self) -> Usage {
-        match self.kind {
-            WorkloadKind::Api => crate::api::API,
-            WorkloadKind::ListAppend => crate::transactions::LIST_APPEND,
-            WorkloadKind::Bank => crate::transactions::BANK,
-            WorkloadKind::Registers => crate::workload::REGISTERS,
-        }
-    }
-}
-
 impl Scenario {
-    /// Everything that a run of this scenario varies.
+    /// Everything that a run of this scenario varies. A run has it in its [`Setup`].
     #[must_use]
     pub fn options(&self, seed: Seed) -> Options {
         let (cluster, faults) = (&self.cluster, &self.faults);
@@ -268,41 +202,6 @@ impl Scenario {
         trimming.snapshot_every = cluster.snapshot_every.unwrap_or(trimming.snapshot_every);
         trimming.keep = cluster.keep.unwrap_or(trimming.keep);
         options
-    }
-
-    /// The counts of which one shows that the faults of this seed have struck. There are none if
-    /// the run has no faults.
-    #[must_use]
-    pub fn marks(&self, seed: Seed) -> Vec<&str> {
-        if !self.marks.is_empty() {
-            return self.marks.iter().map(String::as_str).collect();
-        }
-        let kinds = self.kinds(seed).into_iter();
-        kinds.flat_map(Kind::strikes).copied().collect()
-    }
-
-    /// The kinds of faults that the run of this seed may have, drawn or listed.
-    #[must_use]
-    pub fn kinds(&self, seed: Seed) -> Vec<Kind> {
-        let drawn = self.options(seed).faults.into_iter().map(|(kind, _)| kind);
-        drawn
-            .chain(self.listed.iter().map(|listed| listed.kind))
-            .collect()
-    }
-
-    /// Why a run with these counts does not show what the scenario is about, if it does not.
-    #[must_use]
-    pub fn not_shown(&self, seed: Seed, count: impl Fn(&str) -> u64) -> Option<String> {
-        let marks = self.marks(seed);
-        if !marks.is_empty() && marks.iter().all(|mark| count(mark) == 0) {
-            return Some("no fault of the scenario has struck".to_owned());
-        }
-        let mut needs = self.needs.iter();
-        let (name, least) = needs.find(|(name, least)| count(name) < **least)?;
-        Some(format!(
-            "the count of {name} is {}, and the scenario needs {least}",
-            count(name)
-        ))
     }
 }
 

@@ -19,7 +19,8 @@ pub struct Overrides {
     /// The faults instead of the scenario's: swarm, none, or kinds such as crash,partition.
     #[arg(long, value_name = "KINDS")]
     pub faults: Option<String>,
-    /// Keys of the workload's table, such as clients=4,pause=10ms. A word alone is the kind.
+    /// Keys of the workload's table, such as clients=4,pause=10ms. Words alone are the kinds of
+    /// requests, such as put,get,txn.
     #[arg(long, value_name = "SETTINGS")]
     pub workload: Option<String>,
     /// Switches on a planted bug. The name none switches off the bug of the file.
@@ -120,11 +121,18 @@ fn faults(typed: &str, before: &Faults) -> Result<Faults, String> {
 
 fn workload(typed: &str, before: &Workload) -> Result<Workload, String> {
     let mut table = Table::try_from(before).map_err(|error| error.to_string())?;
+    let mut requests = Vec::new();
     for setting in typed.split(',') {
-        let (key, value) = setting.split_once('=').unwrap_or(("kind", setting));
+        let Some((key, value)) = setting.split_once('=') else {
+            requests.push(setting);
+            continue;
+        };
         // Text needs no quotes here.
         let value = value.parse().unwrap_or_else(|_| Value::from(value));
         table.insert(key.to_owned(), value);
+    }
+    if !requests.is_empty() {
+        table.insert("requests".to_owned(), requests.into());
     }
     let workload = table.try_into();
     workload.map_err(|error: toml::de::Error| error.message().to_owned())

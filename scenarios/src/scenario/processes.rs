@@ -4,7 +4,7 @@ use quorate_sim::faults::Kind;
 
 use super::file::{Wrong, line_of, wrong};
 use super::{Expect, Listed, Refusal, Scenario, Sql, Target};
-use crate::processes::KINDS;
+use crate::engine::PROCESS_FAULTS;
 
 impl Scenario {
     /// This scenario for the world of real processes. A swarm then draws only what that world has,
@@ -20,7 +20,7 @@ impl Scenario {
         cluster.domains.get_or_insert(0);
         faults.points.get_or_insert(false);
         if faults.swarm {
-            let lacking = Kind::all().filter(|kind| !KINDS.contains(kind));
+            let lacking = Kind::all().filter(|kind| !PROCESS_FAULTS.contains(kind));
             faults.except.extend(lacking);
         }
         if scenario.sql.percent < 100 {
@@ -44,7 +44,7 @@ impl Scenario {
         for rollback in stand_in.listed.iter_mut().filter(is_rollback) {
             rollback.kind = Kind::Kill;
         }
-        stand_in.check(&KINDS)?;
+        stand_in.check(&PROCESS_FAULTS)?;
         let cluster = &self.cluster;
         let settings = [
             ("bug", self.bug.is_some()),

@@ -49,12 +49,12 @@ impl Client {
         }
     }
 
-    /// Makes calls until the calm has lasted for `calm_for`.
-    pub(super) async fn work(mut self, settings: Sql, calm_for: Duration) {
-        let mut end = runtime::now() + calm_for;
+    /// Makes calls until `after_heal` has passed since the heal.
+    pub(super) async fn work(mut self, settings: Sql, after_heal: Duration) {
+        let mut end = runtime::now() + after_heal;
         loop {
-            if !self.recorder.calm.has_begun() {
-                end = runtime::now() + calm_for;
+            if !self.recorder.heal.has_happened() {
+                end = runtime::now() + after_heal;
             } else if runtime::now() >= end {
                 return;
             }
@@ -221,7 +221,7 @@ impl Client {
         let is_in_doubt = call.error.is_some() && call.told().is_none();
         self.earlier_id = call.id.filter(|_| is_in_doubt || self.one_in(5));
         match &call.error {
-            Some(error) if error.code == NOT_SENT || self.recorder.calm.has_begun() => {
+            Some(error) if error.code == NOT_SENT || self.recorder.heal.has_happened() => {
                 self.move_on();
             }
             _ => self.wander(),

@@ -41,7 +41,8 @@ pub use self::record::Record;
 use self::client::Client;
 use self::record::Recorder;
 use self::stream::{Stream, TIMEOUT};
-use crate::scenario::Scenario;
+use crate::heal::Heal;
+use crate::scenario::Setup;
 
 /// The machine of the clients. Nodes have lower numbers.
 const HOST: HostId = HostId::new(199);
@@ -64,14 +65,15 @@ impl Clients {
     /// Creates the databases and starts the clients, if the run of this seed has SQL.
     pub(crate) fn start<E: Engine>(
         cluster: &mut Cluster<'_, E>,
-        scenario: &Scenario,
-        seed: Seed,
+        setup: &Setup<'_>,
+        heal: Heal,
     ) -> Option<Self> {
-        let settings = scenario.sql.is_drawn(seed).then(|| scenario.sql.clone())?;
+        let (scenario, seed) = (setup.scenario, setup.seed);
+        let settings = setup.options.sql.then(|| scenario.sql.clone())?;
         let mut random = Random::new(seed.labelled("sql-clients").number());
         // A transaction of more than 128 pages costs as much CPU time as a hundred others.
         let has_large = limit(seed).is_none() && random.below(4) == 0;
-        let recorder = Arc::new(Recorder::new(settings.operations, has_large));
+        let recorder = Arc::new(Recorder::new(settings.operations, has_large, heal));
         let shrinks = random.below(2) == 0;
         let token = cluster
             .probe_sql()
@@ -103,17 +105,12 @@ impl Clients {
             };
             let auditor = client(0);
             let clients = Vec::from_iter((0..settings.clients as usize).map(client));
-            let work = |client: Client| runtime::spawn(client.work(settings.clone(), time.calm));
+            let work = |client: Client| runtime::spawn(client.work(settings.clone(), time.healed));
             let works = Vec::from_iter(clients.into_iter().map(work));
             join_all(works).await;
             Box::pin(auditor.audit(&settings.workloads, time.converge)).await;
         });
         Some(Self { recorder, ended })
-    }
-
-    /// Tells the clients that the faults are over.
-    pub(crate) fn calm(&self) {
-        self.recorder.calm.begin();
     }
 
     /// Waits until the clients have ended, but no longer than `bound`.

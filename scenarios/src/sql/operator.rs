@@ -38,7 +38,7 @@ struct Visit {
     process: u32,
 }
 
-/// Errands that create or drop one database each, until the calm begins.
+/// Errands that create or drop one database each, until the heal.
 pub(super) fn errand(recorder: Arc<Recorder>) -> Errand {
     Box::new(move |host, node, now| {
         let recorder = Arc::clone(&recorder);
@@ -77,7 +77,7 @@ impl Visit {
 
     fn take_tenant(&self) -> Option<(String, Option<String>)> {
         let mut state = self.recorder.state();
-        if self.recorder.calm.has_begun() || state.draws_left == 0 {
+        if self.recorder.heal.has_happened() || state.draws_left == 0 {
             return None;
         }
         let tenants = &mut state.tenants;

@@ -9,7 +9,7 @@ use quorate_jepsen_style::history::{Details, History, Moment, Operation, Outcome
 use quorate_sim::host::HostId;
 
 use super::operator::Tenants;
-use crate::calm::Calm;
+use crate::heal::Heal;
 
 /// The rows of a result. Each value is text, and NULL is the empty one.
 pub(super) type Rows = Vec<Vec<String>>;
@@ -42,7 +42,8 @@ impl Error {
     }
 }
 
-/// A statement with its rows or the code of its error. It has neither without a response.
+/// A statement with its rows or the code of its error. Without a response it has no rows and
+/// no error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Statement {
     pub(super) sql: String,
@@ -184,7 +185,7 @@ impl Clock {
 
 /// What the clients of a run share.
 pub(super) struct Recorder {
-    pub(super) calm: Calm,
+    pub(super) heal: Heal,
     state: Mutex<State>,
 }
 
@@ -201,14 +202,14 @@ pub(super) struct State {
 }
 
 impl Recorder {
-    pub(super) fn new(operations: Option<u64>, has_large: bool) -> Self {
+    pub(super) fn new(operations: Option<u64>, has_large: bool, heal: Heal) -> Self {
         let state = State {
             draws_left: operations.unwrap_or(u64::MAX),
             has_large,
             ..State::default()
         };
         Self {
-            calm: Calm::default(),
+            heal,
             state: Mutex::new(state),
         }
     }

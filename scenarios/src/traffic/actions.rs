@@ -10,9 +10,9 @@ use quorate_jepsen_style::check::replay::{
 };
 
 use super::client::Client;
-use super::plan::Kind;
 use super::shared::Phase;
-use super::{racing, sessions, space, transfers, users, watching};
+use super::{racing, registers, sessions, space, transfers, users, watching};
+use crate::scenario::RequestKind as Kind;
 
 /// The most watch streams, renewers, locks and elections that run at a time, of each kind.
 pub(super) const SESSIONS: u32 = 4;
@@ -38,7 +38,10 @@ pub(super) async fn work(mut client: Client, pause: Duration) {
             }
             state.draws_left -= 1;
         }
-        let has_failed = act(&mut client, *kind).await.is_none();
+        let mut has_failed = act(&mut client, *kind).await.is_none();
+        if client.one_in(registers::EVERY) {
+            has_failed |= registers::access(&mut client).await.is_none();
+        }
         if client.one_in(if has_failed { 2 } else { 10 }) {
             client.move_on();
         }

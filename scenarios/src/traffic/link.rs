@@ -16,6 +16,8 @@ use futures_util::stream::{self, BoxStream, Stream};
 use prost::Message;
 use quorate::runtime;
 use quorate::transport::{Channel, ChannelOptions, Dial, LongLived, ResponseTimeout};
+use quorate_sim::cluster::client_address;
+use quorate_sim::host::HostId;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Request, Status, Streaming};
@@ -33,6 +35,17 @@ pub struct Endpoint {
     pub name: String,
     /// Its client port, as `host:port`. The node should advertise it as a client URL.
     pub address: String,
+}
+
+impl Endpoint {
+    /// The node on a machine of a test. Simulated and real machines have the same addresses.
+    #[must_use]
+    pub fn of(host: HostId) -> Self {
+        Self {
+            name: host.to_string(),
+            address: client_address(host),
+        }
+    }
 }
 
 /// The connection that all clients of a node share.

@@ -6,9 +6,10 @@
 //!
 //! | file | noun |
 //! |---|---|
-//! | `plan` | what the seed draws: [`Kind`]s of requests, sizes, and the node's [`Limits`] |
+//! | `plan` | what the seed draws: kinds of requests, sizes, and the node's [`Limits`] |
 //! | `actions` | the calls of each kind |
 //! | `draws` | random operations on keys |
+//! | `registers` | puts and gets for the judge that trusts no revision |
 //! | `racing` | reads that overlap writes of their key |
 //! | `sessions` | renewers, locks and elections |
 //! | `users` | changes of rights, and the calls of clients with few rights |
@@ -32,6 +33,7 @@ mod messages;
 mod plan;
 mod probing;
 mod racing;
+mod registers;
 mod sessions;
 mod shared;
 mod space;
@@ -46,12 +48,12 @@ use futures_util::future::join_all;
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::replay::{
     Access, Admin, Conditions, Error, Header, Keys, Op, Plain, Put, Range, Recording, Request,
-    Response,
+    Response, Txn,
 };
-use quorate_jepsen_style::random::Random;
+use quorate_sim::seed::Seed;
 
 pub use self::link::Endpoint;
-pub use self::plan::{Kind, Limits, Settings};
+pub use self::plan::{Limits, stated};
 
 pub(crate) use self::client::{PASSWORDS, ROOT};
 
@@ -59,7 +61,8 @@ use self::client::{ANN, Client, Identity};
 use self::link::Link;
 use self::plan::Plan;
 use self::shared::{Phase, Shared, State, nanoseconds};
-use crate::workload::Span;
+use crate::heal::Heal;
+use crate::scenario::{Times, Workload};
 
 /// How long a cluster without faults may take to be prepared. Links of 600 ms need half of it.
 const PREPARED_WITHIN: Duration = Duration::from_secs(60);
@@ -98,18 +101,21 @@ pub struct Target {
 /// The clients of a run, before the faults begin.
 pub struct Traffic {
     root: Client,
-    settings: Settings,
+    workload: Workload,
 }
 
 impl Traffic {
+    /// How long a world waits for [`Traffic::prepare`].
+    pub const READY_WITHIN: Duration = Duration::from_secs(90);
+
     /// Reads the keys, adds the users, and waits until every member that responds has all that.
     /// No fault may strike before it returns.
     ///
     /// # Errors
     /// With the call that the cluster did not perform in time.
-    pub async fn prepare(target: Target, settings: Settings, seed: u64) -> Result<Self, String> {
-        let mut random = Random::new(seed);
-        let mut plan = Plan::draw(&settings, &mut random);
+    pub async fn prepare(target: Target, workload: Workload, seed: Seed) -> Result<Self, String> {
+        let mut random = plan::random(seed);
+        let mut plan = Plan::draw(&workload, &mut random);
         // The clients speak only HTTP/2, and etcd's gateway may not.
         plan.json &= !target.is_etcd;
         let shared = Shared {
@@ -134,7 +140,7 @@ impl Traffic {
         {
             let mut state = shared.state();
             (state.witnessed, state.draws_left) =
-                (header.revision, settings.operations.unwrap_or(u64::MAX));
+                (header.revision, workload.operations.unwrap_or(u64::MAX));
             state.recording.conditions = Conditions {
                 is_etcd: target.is_etcd,
                 is_faultless: target.is_faultless,
@@ -172,27 +178,29 @@ impl Traffic {
         for _ in 0..2 {
             write_and_read_everywhere(&mut root, deadline).await?;
         }
-        Ok(Self { root, settings })
+        read_registers(&mut root, deadline).await?;
+        Ok(Self { root, workload })
     }
 
-    /// Runs the clients through the faults and the calm. At the end authentication is off again.
-    pub async fn run(mut self, span: Span) -> Recording {
+    /// Runs the clients through the faults, and for `time.healed` after the heal. Their last calls
+    /// are repeated for `time.converge` at most. At the end authentication is off again.
+    pub async fn run(mut self, time: Times, heal: Heal) -> Recording {
         let shared = Arc::clone(&self.root.shared);
-        let least_end = runtime::now() + span.time;
+        let least_end = runtime::now() + time.faults + time.healed;
         let witnesses = self.start();
-        while !span.calm.has_begun() {
+        while !heal.has_happened() {
             runtime::sleep(Duration::from_millis(50)).await;
         }
         let calm = shared.now();
-        shared.state().phase = Phase::Calm;
-        runtime::sleep(span.calm_for.max(least_end - runtime::now())).await;
+        shared.state().phase = Phase::Healed;
+        runtime::sleep(time.healed.max(least_end - runtime::now())).await;
         shared.state().phase = Phase::Ending;
         shared
             .until(ENDS_WITHIN, |state| state.tasks <= witnesses)
             .await;
 
         // A cluster that does not serve is a matter of liveness, which the caller judges.
-        let (root, deadline) = (&mut self.root, runtime::now() + span.overtime);
+        let (root, deadline) = (&mut self.root, runtime::now() + time.converge);
         if space::needs_operator(root) {
             space::clean_up(root, deadline).await;
         }
@@ -200,7 +208,9 @@ impl Traffic {
             // The checks after the run have no user, so this gets its own time.
             turn_authentication_off(root, deadline.max(runtime::now() + ENDS_WITHIN)).await;
         }
-        if write_and_read_everywhere(root, deadline).await.is_ok() {
+        if read_registers(root, deadline).await.is_ok()
+            && write_and_read_everywhere(root, deadline).await.is_ok()
+        {
             await_expiries(root).await;
         }
         shared.state().phase = Phase::Closing;
@@ -216,7 +226,7 @@ impl Traffic {
 
     /// Starts all clients. Returns the number of witnesses.
     fn start(&mut self) -> usize {
-        let (root, clients) = (&mut self.root, self.settings.clients);
+        let (root, clients) = (&mut self.root, self.workload.clients);
         let (nodes, wander) = (root.shared.links.len(), root.shared.plan.witnesses_wander);
         let witnesses = if wander { 2 } else { nodes };
         let needs_operator = space::needs_operator(root);
@@ -237,7 +247,7 @@ impl Traffic {
         for place in 0..clients as usize {
             tasks.push(Box::pin(actions::work(
                 at(place),
-                self.settings.pause * clients,
+                self.workload.pause * clients,
             )));
         }
         tasks.into_iter().for_each(|task| root.spawn(task));
@@ -280,6 +290,18 @@ async fn insist(
         client.idle(200).await;
     }
     Err(format!("no node has performed {request:?}"))
+}
+
+/// Reads each register, and then all of them in one transaction.
+async fn read_registers(client: &mut Client, deadline: Instant) -> Result<(), String> {
+    let all = Op::Txn(Txn {
+        then: registers::reads().into(),
+        ..Txn::default()
+    });
+    for op in registers::reads().into_iter().chain([all]) {
+        insist(client, Request::Kv(op), deadline).await?;
+    }
+    Ok(())
 }
 
 /// Writes at any node, and then reads at each one that responds.

@@ -4,59 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_jepsen_style::random::Random;
-use serde::{Deserialize, Serialize};
+use quorate_sim::seed::Seed;
 
-/// A kind of requests. Most kinds make a few calls in a row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Kind {
-    /// Puts with all their options.
-    Put,
-    /// Reads of one key.
-    Get,
-    /// Ranges with limits, sorts and filters, at the newest revision and at old ones.
-    List,
-    /// A list in pages at one revision, and a list as a stream.
-    Pages,
-    /// A write, and then a serializable read or a watch at the same node.
-    OwnWrite,
-    /// Writes of one key without a pause, while another node reads it without a pause.
-    Race,
-    /// Deletions of keys and ranges.
-    Delete,
-    /// Transactions that compare ranges, nest, or only read.
-    Txn,
-    /// Create, update and delete by the revision of the last change, as Kubernetes does.
-    Kubernetes,
-    /// Many large values, which one request then deletes.
-    Bulk,
-    /// Requests that are wrong in themselves.
-    Invalid,
-    /// A compaction, and then reads and a watch at its edge.
-    Compact,
-    /// Streams of watchers with all their options.
-    Watch,
-    /// Single calls about leases, and keys that move between leases.
-    Lease,
-    /// Leases with keys, which are renewed steadily and then left to expire.
-    Renewer,
-    /// A lock, with writes that are fenced by its key.
-    Lock,
-    /// An election with a leader that proclaims and resigns, and an observer.
-    Election,
-    /// Changes and lists of users, roles and permissions.
-    Users,
-    /// Requests of a user with few rights, and of a client without a user.
-    Restricted,
-    /// A stream of watchers that outlives its token.
-    Token,
-    /// Hashes, backups, defragmentation, alarms and members.
-    Maintenance,
-    /// Transfers of leadership, with a watcher and a lease that have to outlast them.
-    MoveLeader,
-    /// An alarm that is raised by hand or by a write beyond the quota.
-    Alarm,
-}
+use crate::scenario::{RequestKind as Kind, Workload};
 
 /// Every kind with its highest weight. Kinds that make many calls have a low one.
 const KINDS: [(Kind, u64); 23] = [
@@ -95,32 +45,20 @@ const THEMES: [&[Kind]; 6] = [
     &[],
 ];
 
-/// What a scenario says about its traffic. The seed draws what it leaves open.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
-    /// How many clients draw requests at a time.
-    pub clients: u32,
-    /// The mean pause between two draws, over all clients.
-    pub pause: Duration,
-    /// The most draws of a run.
-    pub operations: Option<u64>,
-    /// The kinds of requests. One that stands there twice is drawn twice as often.
-    pub requests: Vec<Kind>,
-    /// Whether authentication is on.
-    pub authentication: Option<bool>,
+/// A workload with what `seed` draws for its open settings. Both give the same run.
+#[must_use]
+pub fn stated(workload: &Workload, seed: Seed) -> Workload {
+    let plan = Plan::draw(workload, &mut random(seed));
+    Workload {
+        requests: plan.kinds,
+        authentication: Some(plan.authentication),
+        ..workload.clone()
+    }
 }
 
-impl Settings {
-    /// These settings with what `seed` draws for the open ones. They give the same run.
-    #[must_use]
-    pub fn stated(self, seed: u64) -> Self {
-        let plan = Plan::draw(&self, &mut Random::new(seed));
-        Self {
-            requests: plan.kinds,
-            authentication: Some(plan.authentication),
-            ..self
-        }
-    }
+/// The random numbers of the clients of a run.
+pub(super) fn random(seed: Seed) -> Random {
+    Random::new(seed.labelled("workload").number())
 }
 
 /// The traffic of one run.
@@ -145,10 +83,10 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn draw(settings: &Settings, random: &mut Random) -> Self {
+    pub(super) fn draw(workload: &Workload, random: &mut Random) -> Self {
         let theme = random.among(&THEMES).copied().unwrap_or_default();
         let has_users = random.below(3) == 0 || theme.contains(&Kind::Users);
-        let authentication = settings.authentication.unwrap_or(has_users);
+        let authentication = workload.authentication.unwrap_or(has_users);
         let has_all = random.below(4) == 0;
         let mut kinds = Vec::new();
         for (kind, most) in KINDS {
@@ -159,8 +97,8 @@ impl Plan {
                 kinds.extend((0..weight).map(|_| kind));
             }
         }
-        if !settings.requests.is_empty() {
-            kinds.clone_from(&settings.requests);
+        if !workload.requests.is_empty() {
+            kinds.clone_from(&workload.requests);
         }
         kinds.retain(|kind| authentication || !matches!(kind, Kind::Restricted | Kind::Token));
         Self {
@@ -257,19 +195,13 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_kind_and_a_scenario_can_name_its_own() {
-        let mut settings = Settings {
-            clients: 1,
-            pause: Duration::ZERO,
-            operations: None,
-            requests: Vec::new(),
-            authentication: None,
+        let mut workload = Workload::default();
+        let kinds = |workload: &Workload, seed| {
+            BTreeSet::from_iter(Plan::draw(workload, &mut Random::new(seed)).kinds)
         };
-        let kinds = |settings: &Settings, seed| {
-            BTreeSet::from_iter(Plan::draw(settings, &mut Random::new(seed)).kinds)
-        };
-        let sizes = BTreeSet::from_iter((0..50).map(|seed| kinds(&settings, seed).len()));
+        let sizes = BTreeSet::from_iter((0..50).map(|seed| kinds(&workload, seed).len()));
         assert!(sizes.contains(&KINDS.len()) && sizes.len() > 3, "{sizes:?}");
-        settings.requests = vec![Kind::Lock];
-        assert_eq!(kinds(&settings, 1), [Kind::Lock].into());
+        workload.requests = vec![Kind::Lock];
+        assert_eq!(kinds(&workload, 1), [Kind::Lock].into());
     }
 }

@@ -8,14 +8,15 @@ use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::replay::{KeyValue, Login, Recording, Time};
 
 use super::link::Link;
-use super::plan::{Kind, Plan};
+use super::plan::Plan;
+use crate::scenario::RequestKind as Kind;
 
 /// The parts of a run, in their order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     #[default]
     Faults,
-    Calm,
+    Healed,
     /// Only the witnesses go on.
     Ending,
     /// The witnesses end when they have seen the newest revision.

@@ -6,8 +6,8 @@ use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::replay::{Op, Plain, Put, Request, Response};
 
 use super::client::Client;
-use super::plan::Kind;
 use super::shared::Phase;
+use crate::scenario::RequestKind as Kind;
 
 /// How often the operator looks whether a client was refused.
 const ROUND: Duration = Duration::from_millis(200);

@@ -8,9 +8,9 @@ use super::actions::SESSIONS;
 use super::actions::{kubernetes, start};
 use super::client::{ANN, Client, Identity, PASSWORDS, ROOT};
 use super::draws::FOLDERS;
-use super::plan::Kind;
 use super::sessions;
 use super::watching::{self, Stream, TURN};
+use crate::scenario::RequestKind as Kind;
 
 /// The roles that Ann gets and loses.
 pub(super) const ROLES: [&str; 2] = ["one", "two"];

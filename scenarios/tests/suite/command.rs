@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, RunReport, SoakDocument, Verdict, json};
-use quorate_scenarios::{EngineName, catalog, run};
+use quorate_scenarios::{EngineName, Setup, catalog, run};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
@@ -137,7 +137,7 @@ fn run_is_the_same_in_another_process() {
             ("turmoil", EngineName::Turmoil),
         ] {
             let found = catalog::find(scenario).expect("it is in the catalog");
-            let here = run(found, Seed::new(seed), world, Keep::Last(1)).report;
+            let here = run(&Setup::new(found, Seed::new(seed), world), Keep::Last(1)).report;
             let seed = seed.to_string();
             let there = chaos(&[
                 "run", scenario, "--seed", &seed, "--world", name, "-o", "json",

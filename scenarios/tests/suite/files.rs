@@ -17,7 +17,7 @@ use std::time::Duration;
 use insta::assert_snapshot;
 use quorate_reports::Verdict;
 use quorate_scenarios::shrink::shrink;
-use quorate_scenarios::{EngineName, Scenario, run};
+use quorate_scenarios::{EngineName, Scenario, Setup, run};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
@@ -25,7 +25,7 @@ use quorate_sim::trace::Keep;
 const SEEDS: u64 = 20;
 
 const KILL: &str = r#"story = "the leader is killed"
-time = { faults = "3s", calm = "1s" }
+time = { faults = "3s", healed = "1s" }
 needs = { kill = 1 }
 fault = [{ at = "1s", kind = "kill", on = ["leader"] }]
 "#;
@@ -177,7 +177,9 @@ fn regressions_fail_with_their_bugs_and_pass_without() {
             planted.world.unwrap_or(EngineName::Madsim),
             planted.seed.unwrap_or(1),
         );
-        let report = |scenario, seed| run(scenario, Seed::new(seed), world, Keep::Last(1)).report;
+        let report = |scenario, seed| {
+            run(&Setup::new(scenario, Seed::new(seed), world), Keep::Last(1)).report
+        };
         let mut seeds = (0..SEEDS).map(|later| first.wrapping_add(later));
         let seed = seeds
             .find(|seed| planted.bug.is_none() || report(&planted, *seed).verdict == Verdict::Fail);

@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use quorate::state::LAYOUT;
 use quorate::storage::sqlite::{Databases, OpenMode, Synchronous};
-use quorate_jepsen_style::check::{Checker, Report, replay};
-use quorate_jepsen_style::history::read::read;
+use quorate_jepsen_style::check::Report;
+use quorate_jepsen_style::check::replay::{
+    Found, Header, Keys, Op, Range, Recording, Request, Response,
+};
 use quorate_reports::{RunDocument, Verdict, page};
 use quorate_scenarios::breach::{breaches, standing};
-use quorate_scenarios::judge::{Evidence, judge};
-use quorate_scenarios::{EngineName, Run, catalog, document, run};
+use quorate_scenarios::evidence::Evidence;
+use quorate_scenarios::{EngineName, Run, Setup, catalog, document, run};
 use quorate_sim::prelude::*;
 use quorate_sim::progress::Stall;
 
@@ -63,70 +65,52 @@ fn assert_explained(document: &RunDocument, check: &str, what: &str) -> String {
     evidence.to_owned()
 }
 
+fn setup(name: &str, seed: u64) -> Setup<'static> {
+    let scenario = catalog::find(name).expect("it is in the catalog");
+    Setup::new(scenario, Seed::new(seed), EngineName::Madsim)
+}
+
 fn real(name: &str, seed: u64) -> RunDocument {
-    let scenario = catalog::find(name).expect("it is in the catalog");
-    document(
-        &run(scenario, Seed::new(seed), EngineName::Madsim, Keep::All),
-        scenario,
-    )
+    let setup = setup(name, seed);
+    document(&run(&setup, Keep::All), &setup)
 }
 
-/// The document of a sound run, judged as the scenario `name` after `change` has falsified its
-/// evidence. The history begins at 1 s, and the heal is at 9 s.
-fn falsified(name: &str, history: &[String], change: impl FnOnce(&mut Evidence)) -> RunDocument {
-    let smoke = catalog::find("smoke").expect("it is in the catalog");
-    let sound = run(smoke, Seed::new(1), EngineName::Madsim, Keep::All);
-    let history = read(history.join("\n").as_bytes(), None).expect("a history");
-    let mut evidence = Evidence {
-        ended: Duration::from_secs(10),
-        calm_since: Duration::from_secs(8),
-        fired: sound.report.faults.clone(),
-        ..Evidence::of(Ok(history), None)
-    }
-    .on_world_clock(Duration::from_secs(1));
-    change(&mut evidence);
-    let scenario = catalog::find(name).expect("it is in the catalog");
-    let mut run = Run {
-        judged: judge(scenario, Seed::new(1), &evidence),
-        history: evidence.history.expect("it was read"),
-        ..sound
-    };
-    run.report.verdict = run.judged.verdict;
+/// The document of a sound run after `change` has falsified its evidence.
+fn falsified(change: impl FnOnce(&mut Evidence)) -> RunDocument {
+    let setup = setup("smoke", 1);
+    let mut sound = run(&setup, Keep::All);
+    change(&mut sound.evidence);
+    let run = Run::judge(&setup, sound.evidence, sound.transcript);
     assert_eq!(run.report.verdict, Verdict::Fail, "{}", run.judged);
-    document(&run, smoke)
+    document(&run, &setup)
 }
 
-/// An operation that n2 answers half a second after `second`. `asked` holds its fields as JSON.
-fn operation(second: u64, asked: &str, input: &str, output: &str) -> String {
-    let event = |kind: &str, millis: u64, value: &str| {
-        let time = millis * 1_000_000;
-        format!(
-            r#"{{"process":0,"type":"{kind}",{asked},"time":{time},"value":{value},"node":"n2"}}"#
-        )
-    };
-    let millis = second * 1000;
-    [
-        event("invoke", millis, input),
-        event("ok", millis + 500, output),
-    ]
-    .join("\n")
-}
-
-fn put(second: u64, revision: u64) -> String {
-    let response = format!(r#"{{"revision":{revision}}}"#);
-    operation(
-        second,
-        r#""f":"put","key":"a""#,
-        &revision.to_string(),
-        &response,
-    )
+/// The document of a sound run whose last read of a register got another response, and the words
+/// for the node and the moment of that response.
+fn with_wrong_read(change: fn(&mut Header, &mut Found)) -> (RunDocument, String) {
+    let mut place = String::new();
+    let page = falsified(|evidence| {
+        let history = evidence.history.as_mut().expect("the clients have ended");
+        let mut recording = Recording::of(history).expect("they have recorded it");
+        assert!(Duration::from_nanos(recording.calls[0].began) >= evidence.asked_since);
+        let read = Request::Kv(Op::Get(Range::of(Keys::one("register/0"))));
+        let call = recording.calls.iter_mut().rfind(|it| it.request == read);
+        let call = call.expect("the run ends with reads");
+        if let Ok((header, Response::Get(found))) = &mut call.result {
+            change(header, found);
+        }
+        let second = (call.ended / 1000) as f64 / 1e6;
+        place = format!("on {} at {second:.3} s", call.node);
+        *history = recording.history();
+    });
+    (page, place)
 }
 
 #[test]
 fn page_of_a_cluster_that_does_not_converge() {
-    let page = falsified("smoke", &[put(1, 2)], |evidence| {
+    let page = falsified(|evidence| {
         evidence.stuck = Some("after the heal: n3 knows no leader".to_owned());
-        evidence.ended = Duration::from_secs(20);
+        (evidence.healed_at, evidence.ended) = (Duration::from_secs(9), Duration::from_secs(20));
         "n3 is in term 7".clone_into(&mut evidence.standing);
     });
     let evidence = assert_explained(&page, "liveness", "did not converge after the heal");
@@ -171,7 +155,7 @@ fn page_of_a_panic() {
         });
     let late = found[0].origin.at.expect("a panic has a moment") - at;
     assert!(late < Duration::from_secs(1), "{late:?}");
-    let page = falsified("smoke", &[put(1, 2)], |evidence| evidence.breaches = found);
+    let page = falsified(|evidence| evidence.breaches = found);
     let evidence = assert_explained(&page, "invariants", "n2 panicked: planted");
     assert!(evidence.contains("on n2 at "), "{evidence}");
 }
@@ -212,7 +196,7 @@ fn page_of_states_that_differ() {
             cluster.advance(Duration::from_secs(1));
             breaches(cluster)
         });
-    let page = falsified("smoke", &[put(1, 2)], |evidence| evidence.breaches = found);
+    let page = falsified(|evidence| evidence.breaches = found);
     let evidence = assert_explained(&page, "invariants", "differ: table keys, key &#34;key&#34;");
     assert!(
         evidence.contains("only n2 has revision=2 created=2 version=1 lease=77"),
@@ -231,7 +215,7 @@ fn stall(evidence: &mut Evidence) {
 
 #[test]
 fn page_of_a_node_that_does_not_serve() {
-    let page = falsified("slow", &[put(0, 2), put(7, 3)], stall);
+    let page = falsified(stall);
     let evidence = assert_explained(&page, "liveness", "n1 served no request");
     assert!(
         evidence.contains("on n1 from 1.500 s to 8.500 s"),
@@ -241,25 +225,30 @@ fn page_of_a_node_that_does_not_serve() {
 
 #[test]
 fn page_of_a_stale_read() {
-    let old = r#"{"revision":2,"kvs":[{"key":"a","value":"2","mod":2}]}"#;
-    let stale = operation(2, r#""f":"get","key":"a""#, "null", old);
-    let page = falsified("smoke", &[put(0, 2), put(1, 3), stale], |_| ());
-    let evidence = assert_explained(&page, "history", "Client 0 read a = 2, although");
-    assert!(evidence.contains("on n2 at 3.500 s"), "{evidence}");
+    // Only the search can judge a response that claims a revision of the future.
+    let (page, place) = with_wrong_read(|header, found| {
+        header.revision += 1_000;
+        found.kvs.clear();
+    });
+    let what = " read register/0 = nothing, although";
+    let evidence = assert_explained(&page, "linearizability", what);
+    assert!(evidence.contains(&place), "{evidence}");
 }
 
 /// Checks the page of the first run of a scenario in which the history shows a planted bug.
 fn assert_bug_is_explained(name: &str, bug: &str, what: &str) {
     let mut scenario = catalog::find(name).expect("it is in the catalog").clone();
     scenario.bug = Some(bug.to_owned());
-    (scenario.time.faults, scenario.time.calm) = (Duration::from_secs(6), Duration::ZERO);
-    let mut runs =
-        (1..=20).map(|seed| run(&scenario, Seed::new(seed), EngineName::Madsim, Keep::All));
-    let found = runs.find(|run| run.report.reason.contains(what));
-    let found = found.expect("a seed finds the bug");
+    (scenario.time.faults, scenario.time.healed) = (Duration::from_secs(6), Duration::ZERO);
+    let mut runs = (1..=20).map(|seed| {
+        let setup = Setup::new(&scenario, Seed::new(seed), EngineName::Madsim);
+        (run(&setup, Keep::All), setup)
+    });
+    let found = runs.find(|(run, _)| run.report.reason.contains(what));
+    let (found, setup) = found.expect("a seed finds the bug");
     let origin = &found.judged.parts["history"].origin;
     let node = origin.node.as_ref().expect("a call has a node");
-    let page = document(&found, &scenario);
+    let page = document(&found, &setup);
     let evidence = assert_explained(&page, "history", what);
     assert!(evidence.contains(&format!("on {node} at ")), "{evidence}");
 }
@@ -285,34 +274,16 @@ fn page_of_a_watcher_that_gets_a_wrong_change() {
 
 #[test]
 fn page_of_a_wrong_response_of_the_whole_api() {
-    let scenario = catalog::find("swarm").expect("it is in the catalog");
-    let mut run = run(scenario, Seed::new(11), EngineName::Madsim, Keep::All);
-    let mut recording = replay::Recording::of(&run.history).expect("the clients of the whole API");
-    assert!(Duration::from_nanos(recording.calls[0].began) >= run.asked_since);
-    let mut calls = recording.calls.iter_mut().rev();
-    let call = calls.find(|call| call.kind() == "get" && call.result.is_ok());
-    let call = call.expect("the run ends with reads");
-    if let Ok((_, replay::Response::Get(found))) = &mut call.result {
-        found.count += 1;
-    }
-    let (node, second) = (call.node.clone(), (call.ended / 1000) as f64 / 1e6);
-    run.history = recording.history();
-    let judged = replay::EtcdApi.check(&run.history);
-    run.judged = Report::over([("history".to_owned(), judged)].into());
-    run.report.verdict = run.judged.verdict;
-    let evidence = assert_explained(
-        &document(&run, scenario),
-        "history",
-        &format!("Get at {node}"),
-    );
-    for part in [&format!("on {node} at {second:.3} s"), "the wrong answer"] {
+    let (page, place) = with_wrong_read(|_, found| found.count += 1);
+    let evidence = assert_explained(&page, "history", "Get at n");
+    for part in [&place, "the wrong answer"] {
         assert!(evidence.contains(part), "{part:?} is not in {evidence}");
     }
 }
 
 #[test]
 fn of_several_failures_the_first_one_heads_the_page() {
-    let page = falsified("slow", &[put(0, 2), put(7, 3)], |evidence| {
+    let page = falsified(|evidence| {
         stall(evidence);
         let early = Report::fail("two leaders").at(Duration::from_secs(4));
         evidence.breaches.push(early.on("n3"));

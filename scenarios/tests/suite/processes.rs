@@ -14,9 +14,9 @@ use std::{fs, thread};
 
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, RunReport, Verdict, json};
+use quorate_scenarios::processes::Program;
 use quorate_scenarios::processes::sandbox::Sandbox;
-use quorate_scenarios::processes::{KINDS, Program};
-use quorate_scenarios::{Scenario, catalog};
+use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
 use quorate_sim::faults::Kind;
 use quorate_sim::seed::Seed;
 
@@ -104,10 +104,12 @@ fn swarm_draws_every_kind_of_the_world_and_no_other() {
     let swarm = catalog::find("swarm").expect("it is built in");
     let swarm: Scenario = swarm.for_processes(None).expect("it names no fault");
     let seeds = (0..100).map(Seed::new);
-    let mut drawn: Vec<Kind> = seeds.flat_map(|seed| swarm.kinds(seed)).collect();
+    let mut drawn: Vec<Kind> = seeds
+        .flat_map(|seed| Setup::new(&swarm, seed, EngineName::Processes).kinds())
+        .collect();
     drawn.sort();
     drawn.dedup();
-    let mut offered = KINDS;
+    let mut offered = EngineName::Processes.kinds();
     offered.sort();
     assert_eq!(drawn, offered);
 }
@@ -128,7 +130,7 @@ fn run_without_its_program_is_not_run_and_says_what_it_needs() {
 fn faults_of_processes_disks_and_the_relay_act_and_are_survived() {
     let file = r#"story = "own"
 needs = { kill = 1, pause = 1, restarted = 1, disk-out-of-space = 1, link-delay = 1, led = 2 }
-time = { faults = "6s", calm = "1s" }
+time = { faults = "6s", healed = "1s" }
 fault = [
     { at = "0s", kind = "full-disk", on = ["n2"], lasts = "1m" },
     { at = "0s", kind = "kill", on = ["n1"], lasts = "1s" },
@@ -150,7 +152,7 @@ fault = [
 fn leader_that_is_cut_off_is_replaced() {
     let file = r#"story = "own"
 needs = { link-blocked = 1, led = 2 }
-time = { faults = "5s", calm = "1s" }
+time = { faults = "5s", healed = "1s" }
 fault = [{ at = "0s", kind = "partition", on = ["leader"], lasts = "1m" }]
 "#;
     if can_run(true) {

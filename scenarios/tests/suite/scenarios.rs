@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use quorate_reports::Verdict;
-use quorate_scenarios::{EngineName, Overrides, Run, Scenario, catalog, run};
+use quorate_scenarios::{EngineName, Overrides, Run, Scenario, Setup, catalog, run};
 use quorate_sim::determinism::same;
 use quorate_sim::prelude::{HostId, Keep, Madsim, Options, Seed, in_cluster};
+use quorate_sim::world::{SimulatedTime, World};
 
 /// The longest time for which a test lets drawn faults strike.
 const LONGEST: Duration = Duration::from_secs(40);
@@ -38,7 +39,11 @@ fn catalogue_passes(world: EngineName, seed: u64) {
             ..Overrides::default()
         };
         let scenario = scenario.with(&shorter, &world.kinds()).expect("it fits");
-        let report = run(&scenario, Seed::new(seed), world, Keep::Last(1)).report;
+        let report = run(
+            &Setup::new(&scenario, Seed::new(seed), world),
+            Keep::Last(1),
+        )
+        .report;
         println!("{} {:.1} CPU s", report.repeat, report.cpu_seconds);
         if report.verdict != Verdict::Pass {
             failures.push(quorate_reports::text::page(&report));
@@ -63,16 +68,19 @@ fn every_scenario_passes_on_turmoil() {
 
 /// Runs the scenario of a file's text.
 fn run_text(text: &str) -> Run {
-    let (text, world) = (format!("story = 'a test'\n{text}"), EngineName::Madsim);
+    let (text, world) = (
+        format!("story = 'a test'\nworkload.requests = ['put', 'get']\n{text}"),
+        EngineName::Madsim,
+    );
     let scenario = Scenario::parse("test", &text, &world.kinds()).expect("it is valid");
-    run(&scenario, Seed::new(1), world, Keep::Last(1))
+    run(&Setup::new(&scenario, Seed::new(1), world), Keep::Last(1))
 }
 
 #[test]
 fn change_of_members_that_does_not_end_in_time_fails_the_run() {
     let join = "cluster.reserve = 1\nfault = [{ at = '1s', kind = 'join' }]";
     let late = run_text(&format!(
-        "{join}\ntime = {{ faults = '1s', calm = '0s', converge = '1ms' }}"
+        "{join}\ntime = {{ faults = '1s', healed = '0s', converge = '1ms' }}"
     ));
     assert_eq!(late.report.verdict, Verdict::Fail);
     assert!(
@@ -88,10 +96,10 @@ fn change_of_members_that_does_not_end_in_time_fails_the_run() {
 fn overtime_of_the_clients_gives_a_cluster_no_more_time_to_converge() {
     let ran = run_text(
         "expect = 'refusal'
-         time = { faults = '1s', calm = '1s', converge = '30s' }
+         time = { faults = '1s', healed = '1s', converge = '30s' }
          fault = [{ at = '900ms', kind = 'kill', on = ['n1', 'n2'], lasts = '1h' }]",
     );
-    let waited = Duration::from_secs_f64(ran.report.simulated_seconds) - ran.asked_since;
+    let waited = Duration::from_secs_f64(ran.report.simulated_seconds) - ran.evidence.asked_since;
     assert!((30..60).contains(&waited.as_secs()), "{waited:?}");
 }
 
@@ -110,12 +118,12 @@ fn count_below_what_the_scenario_needs_is_no_pass() {
 fn listed_faults_repeat_the_run_that_drew_them() {
     let swarm = catalog::find("crash").expect("it is in the catalog");
     let (seed, world) = (Seed::new(4), EngineName::Turmoil);
-    let drawn = run(swarm, seed, world, Keep::Last(1));
+    let drawn = run(&Setup::new(swarm, seed, world), Keep::Last(1));
     let mut listed = swarm.clone();
     listed.faults.draw.clear();
     listed.faults.points = Some(swarm.options(seed).buggify);
-    listed.listed = drawn.injected;
-    let listed = run(&listed, seed, world, Keep::Last(1));
+    listed.listed = drawn.evidence.injected;
+    let listed = run(&Setup::new(&listed, seed, world), Keep::Last(1));
     assert_eq!(listed.report.trace_digest, drawn.report.trace_digest);
 }
 
@@ -130,6 +138,29 @@ fn node_that_does_not_serve_without_an_excuse_violates_progress() {
             .finish_progress(bound * 2)
             .expect_err("n3 is cut off");
         assert_eq!(stall.node, Some(HostId::new(3)));
+    });
+}
+
+/// Each look of the rule starts its probes, and a reset of the link to the leader then ends them.
+/// The nodes serve in between.
+#[test]
+fn fault_with_the_period_of_the_probes_hides_no_service() {
+    let options = Options {
+        delay_least: Duration::from_millis(10),
+        delay_most: Duration::from_millis(10),
+        ..Options::none(3)
+    };
+    in_cluster::<Madsim, _>(Seed::new(1), options, Keep::Last(1), |cluster| {
+        let leader = cluster.leader().expect("the cluster has formed");
+        let [leader, follower] = [leader, leader % 3 + 1].map(HostId::new);
+        cluster.demand_progress(Duration::from_secs(5));
+        for _ in 0..16 {
+            let in_flight = cluster.world().now() + Duration::from_millis(20);
+            cluster.wait_until(in_flight);
+            let _ = cluster.world().reset(follower, leader);
+            cluster.world().advance(Duration::from_millis(480));
+        }
+        assert_eq!(cluster.finish_progress(Duration::from_secs(1)), Ok(()));
     });
 }
 
@@ -153,9 +184,9 @@ fn runs_repeat(world: EngineName) {
     for name in REPEATED {
         let scenario = catalog::find(name).expect("it is in the catalog");
         let scenario = scenario.with(&shorter, &world.kinds()).expect("it fits");
-        let once = || run(&scenario, Seed::new(3), world, Keep::All);
+        let once = || run(&Setup::new(&scenario, Seed::new(3), world), Keep::All);
         let (first, second) = (once(), once());
-        let compared = same(&first.recording, &second.recording);
+        let compared = same(&first.transcript.recording, &second.transcript.recording);
         compared.unwrap_or_else(|difference| panic!("{name}: {difference}"));
         assert_eq!(first.history, second.history);
         assert!(!first.history.is_empty());

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use quorate::raft::config::Timing;
 use quorate::runtime::buggify;
 use quorate_jepsen_style::check::{Report, Verdict};
-use quorate_scenarios::calm::Calm;
-use quorate_scenarios::traffic::{Endpoint, Kind, Limits, Settings, Target, Traffic};
-use quorate_scenarios::workload::Span;
-use quorate_sim::cluster::client_address;
+use quorate_scenarios::heal::Heal;
+use quorate_scenarios::scenario::{RequestKind as Kind, Times, Workload};
+use quorate_scenarios::traffic::{Endpoint, Limits, Target, Traffic};
 use quorate_sim::faults::MemberChange;
 use quorate_sim::prelude::*;
 
@@ -62,12 +61,8 @@ impl Story {
             ("limit/revision.bytes", 32 << 10),
         ];
         let limits = [&limits[..], self.lowered].concat();
-        let endpoint = |node| Endpoint {
-            name: format!("{node}"),
-            address: client_address(node),
-        };
         let target = Target {
-            endpoints: (1..=4).map(HostId::new).map(endpoint).collect(),
+            endpoints: (1..=4).map(HostId::new).map(Endpoint::of).collect(),
             limits: Limits(limits.clone()),
             now: Duration::ZERO,
             is_etcd: false,
@@ -76,19 +71,18 @@ impl Story {
             election_timeout: Timing::new(options.heartbeat).election().1,
             stretched_election_timeout: Timing::new(options.heartbeat).election().1,
         };
-        let settings = Settings {
+        let workload = Workload {
             clients: 4,
             pause: Duration::from_millis(40),
             operations: None,
             requests: self.requests.to_vec(),
             authentication: Some(true),
         };
-        let (time, calm) = (Duration::from_secs(self.seconds), Calm::default());
-        let span = Span {
-            time,
-            calm: calm.clone(),
-            calm_for: Duration::ZERO,
-            overtime: MINUTE,
+        let heal = Heal::default();
+        let time = Times {
+            faults: Duration::from_secs(self.seconds),
+            healed: Duration::ZERO,
+            ..Times::default()
         };
         quorate_sim::world::simulate::<Madsim, _>(Seed::new(seed), Keep::Last(1), |world| {
             // Nodes read their settings when they start.
@@ -102,18 +96,18 @@ impl Story {
             let prepared = world.run(
                 CLIENTS,
                 MINUTE,
-                Box::pin(Traffic::prepare(target, settings, seed)),
+                Box::pin(Traffic::prepare(target, workload, Seed::new(seed))),
             );
             let traffic = prepared
                 .expect("in time")
-                .expect("a calm cluster is prepared");
-            let recording = world.spawn(CLIENTS, Box::pin(traffic.run(span)));
+                .expect("a cluster without faults is prepared");
+            let recording = world.spawn(CLIENTS, Box::pin(traffic.run(time, heal.clone())));
             if let Some(fault) = self.fault {
                 fault(cluster);
             }
-            cluster.until(time, || None::<()>);
+            cluster.until(time.faults, || None::<()>);
             cluster.heal();
-            calm.begin();
+            heal.announce();
             let recording = cluster.until(2 * MINUTE, || recording.take());
             recording.expect("the clients end").judge()
         })

@@ -60,7 +60,8 @@ pub(super) fn start(node: Arc<NodeHandle>, host: HostId, operator: &SharedOperat
 
 impl<E: Engine> Cluster<'_, E> {
     /// Whether the machine joins as a worker.
-    pub(super) fn is_worker(&self, host: HostId) -> bool {
+    #[must_use]
+    pub fn is_worker(&self, host: HostId) -> bool {
         guard(&self.operator).worker == Some(host)
     }
 

@@ -18,6 +18,8 @@
 //! | `kv`, `watches`, `leases`, `queues`, `users`, `maintenance` | the judges of the services |
 //! | `alarms` | the judge of the quota and of its alarm |
 //! | `rights` | the right that each call requires |
+//! | `registers` | [`Registers`]: the second judge, which trusts no revision |
+//! | `order` | the order of the operations with the keys of the model, for pages |
 //! | `words` | differences as text |
 //! | `tests` | good and bad recordings, made by hand |
 //!
@@ -30,8 +32,10 @@ mod keyspace;
 mod kv;
 mod leases;
 mod maintenance;
+mod order;
 mod queues;
 mod recording;
+mod registers;
 mod request;
 mod response;
 mod rights;
@@ -47,6 +51,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use recording::{Call, Conditions, Login, Recording, SECOND, Time};
+pub use registers::Registers;
 pub use request::{
     Access, Admin, Compare, Delete, Field, Keys, Op, Place, Plain, Put, Range, Relation, Request,
     Target, Txn,
@@ -113,16 +118,7 @@ impl Wrong {
 impl Recording {
     /// The verdict, which names the earliest wrong call.
     pub fn judge(&self) -> Report {
-        let mut judge = Judge {
-            conditions: &self.conditions,
-            calls: &self.calls,
-            keys: Keyspace::new(&self.conditions),
-            began: BTreeMap::new(),
-            ends: BTreeMap::new(),
-            bounds: Bounds::new(self),
-            leases: Leases::new(self),
-            users: Users::new(&self.calls),
-        };
+        let mut judge = Judge::of(self);
         let replayed = writes::replay(&mut judge).err();
         let outlived = leases::keys_end(&judge)
             .err()
@@ -180,7 +176,20 @@ struct Judge<'a> {
     users: Users<'a>,
 }
 
-impl Judge<'_> {
+impl<'a> Judge<'a> {
+    fn of(recording: &'a Recording) -> Self {
+        Self {
+            conditions: &recording.conditions,
+            calls: &recording.calls,
+            keys: Keyspace::new(&recording.conditions),
+            began: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            bounds: Bounds::new(recording),
+            leases: Leases::new(recording),
+            users: Users::new(&recording.calls),
+        }
+    }
+
     fn call(&self, place: usize) -> Result<(), Wrong> {
         let call = &self.calls[place];
         if matches!(call.result, Ok((_, Response::Watch(..)))) {

@@ -392,7 +392,7 @@ pub enum Request {
 
 impl Request {
     /// Whether the revision of the response is at least every revision that was told before.
-    pub(super) fn is_linearizable(&self, conditions: &Conditions) -> bool {
+    pub fn is_linearizable(&self, conditions: &Conditions) -> bool {
         match self {
             // For etcd, all of no operations are serializable reads.
             Self::Kv(Op::Txn(txn)) if txn.both().next().is_none() => !conditions.is_etcd,

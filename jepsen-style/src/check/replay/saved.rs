@@ -69,12 +69,6 @@ impl Recording {
         std::iter::once(conditions).chain(calls).collect()
     }
 
-    /// Whether a history begins as a recording does. The values of such a history hold times too.
-    pub fn is_in(history: &History) -> bool {
-        let first = history.clients().next();
-        first.is_some_and(|first| first.function.as_str() == CONDITIONS)
-    }
-
     /// Reads what [`Recording::history`] has made.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 mod etcd;
 mod leases;
+mod registers;
 mod rights;
 
 use super::*;

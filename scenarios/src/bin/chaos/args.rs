@@ -7,7 +7,7 @@ use quorate_reports::Exit;
 use quorate_scenarios::catalog;
 use quorate_scenarios::processes::Program;
 use quorate_scenarios::scenario::Refusal;
-use quorate_scenarios::{EngineName, Overrides, Scenario};
+use quorate_scenarios::{EngineName, Overrides, Scenario, Setup};
 use quorate_sim::seed::Seed;
 
 use crate::explore::{Cover, Shrink};
@@ -44,8 +44,7 @@ enum Command {
         /// The format of the report: a page for people, or one JSON object as the last line.
         #[arg(long, short, value_enum, default_value_t = Output::Text)]
         output: Output,
-        /// Saves the requests and answers of all clients as JSON Lines. `check --model etcd` judges
-        /// them again.
+        /// Saves the calls of all clients as JSON Lines. `check --model etcd-api` judges them again.
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
         /// Saves the trace: every event on a line.
@@ -116,7 +115,7 @@ pub(crate) enum Order {
     List,
     /// Performs one run.
     Run {
-        target: Target,
+        setup: Setup<'static>,
         program: Option<Program>,
         output: Output,
         history: Option<PathBuf>,
@@ -130,20 +129,13 @@ pub(crate) enum Order {
         Vec<(&'static Scenario, Refusal)>,
     ),
     /// Performs two runs and compares them.
-    Twice(Target),
+    Twice(Setup<'static>),
     /// Shrinks a failing run.
     Shrink(Shrink),
     /// Looks for planted bugs.
     Museum(Museum),
     /// Measures coverage.
     Coverage(Cover),
-}
-
-/// A run.
-pub(crate) struct Target {
-    pub(crate) scenario: &'static Scenario,
-    pub(crate) seed: Seed,
-    pub(crate) world: EngineName,
 }
 
 /// The built-in scenario of this name, or the scenario in this file.
@@ -215,16 +207,16 @@ fn kept(scenario: Result<Scenario, Refusal>) -> Result<&'static Scenario, Exit> 
 
 impl Which {
     /// The run, for a command that has to repeat it exactly.
-    pub(crate) fn check(&self) -> Result<Target, Exit> {
-        let target = self.in_any_world(None)?;
-        if target.world == EngineName::Processes {
+    pub(crate) fn check(&self) -> Result<Setup<'static>, Exit> {
+        let setup = self.in_any_world(None)?;
+        if setup.world == EngineName::Processes {
             eprintln!("chaos: real processes repeat no run; this command needs madsim or turmoil");
             return Err(Exit::Usage);
         }
-        Ok(target)
+        Ok(setup)
     }
 
-    fn in_any_world(&self, program: Option<&Program>) -> Result<Target, Exit> {
+    fn in_any_world(&self, program: Option<&Program>) -> Result<Setup<'static>, Exit> {
         let file = scenario(&self.name)?;
         let world = world_of(self.world, program)?.or(file.world);
         let world = world.unwrap_or(EngineName::Madsim);
@@ -234,11 +226,8 @@ impl Which {
             let text = text(&self.name).filter(|_| self.overrides.faults.is_none());
             scenario = kept(scenario.for_processes(text.as_deref()))?;
         }
-        Ok(Target {
-            scenario,
-            seed: self.seed.unwrap_or(Seed::new(file.seed.unwrap_or(1))),
-            world,
-        })
+        let seed = self.seed.unwrap_or(Seed::new(file.seed.unwrap_or(1)));
+        Ok(Setup::new(scenario, seed, world))
     }
 }
 
@@ -267,7 +256,7 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
             trace,
             report,
         } => Order::Run {
-            target: which.in_any_world(target.as_ref())?,
+            setup: which.in_any_world(target.as_ref())?,
             program: target,
             output,
             history,

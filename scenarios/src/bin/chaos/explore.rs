@@ -10,11 +10,11 @@ use quorate_reports::{Exit, Verdict};
 use quorate_scenarios::coverage::Coverage;
 use quorate_scenarios::scenario::parse_duration;
 use quorate_scenarios::shrink::shrink;
-use quorate_scenarios::{EngineName, Scenario, catalog};
+use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
-use crate::args::{Target, Which, scenario};
+use crate::args::{Which, scenario};
 use crate::perform::{attempt, save, say};
 use crate::soak_args::seeds;
 
@@ -33,10 +33,11 @@ pub(crate) struct Shrink {
 
 impl Shrink {
     pub(crate) fn perform(&self) -> Result<Exit, Exit> {
-        let Target {
+        let Setup {
             scenario,
             seed,
             world,
+            ..
         } = self.which.check()?;
         let Some(shrunk) = shrink(scenario, seed, world, self.within) else {
             eprintln!("chaos: the run does not fail, so there is nothing to shrink");
@@ -85,16 +86,9 @@ impl Cover {
         let (mut coverage, mut has_failed) = (Coverage::of(&scenarios), false);
         for scenario in scenarios {
             for number in self.seeds.clone() {
-                let target = Target {
-                    scenario,
-                    seed: Seed::new(number),
-                    world: if number % 2 == 1 {
-                        EngineName::Madsim
-                    } else {
-                        EngineName::Turmoil
-                    },
-                };
-                let run = attempt(&target, Keep::Last(1)).ok_or(Exit::Harness)?;
+                let world = EngineName::ALL[usize::from(number % 2 == 0)];
+                let setup = Setup::new(scenario, Seed::new(number), world);
+                let run = attempt(&setup, Keep::Last(1)).ok_or(Exit::Harness)?;
                 let report = &run.report;
                 if report.verdict != Verdict::Pass {
                     eprintln!("{}: {}: {}", report.verdict, report.repeat, report.reason);

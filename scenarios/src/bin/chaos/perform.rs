@@ -9,12 +9,12 @@ use quorate_jepsen_style::history::write;
 use quorate_reports::{Exit, json, page, text};
 use quorate_scenarios::processes::sandbox::{self, Sandbox};
 use quorate_scenarios::processes::{Program, needs_filter};
-use quorate_scenarios::run::{not_run, options, repeat};
-use quorate_scenarios::{EngineName, Run, catalog, document, run};
+use quorate_scenarios::run::not_run;
+use quorate_scenarios::{EngineName, Run, Setup, catalog, document, run};
 use quorate_sim::determinism::same;
 use quorate_sim::trace::Keep;
 
-use crate::args::{Order, Output, Target};
+use crate::args::{Order, Output};
 use crate::soak;
 
 /// How many of its last events a single run keeps. The digest covers all.
@@ -30,34 +30,34 @@ pub(crate) fn perform(order: &Order) -> Exit {
             Exit::Pass
         }
         Order::Run {
-            target,
+            setup,
             program,
             output,
             history,
             trace,
             report,
         } => {
-            if target.world == EngineName::Processes && sandbox::program().is_none() {
+            if setup.world == EngineName::Processes && sandbox::program().is_none() {
                 let program = program.clone().unwrap_or_else(Program::usual);
-                return in_sandbox(target, program).unwrap_or_else(|reason| {
+                return in_sandbox(setup, program).unwrap_or_else(|reason| {
                     eprintln!("chaos: {reason}");
-                    harness_failed(target, *output, reason)
+                    harness_failed(setup, *output, reason)
                 });
             }
             let files = [history, trace, report].map(|file| file.as_deref());
-            once(target, *output, files)
+            once(setup, *output, files)
         }
         Order::Soak(args, scenarios, refused) => soak::soak(args, scenarios, refused),
         Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
         Order::Coverage(cover) => cover.perform().unwrap_or_else(|exit| exit),
         Order::Museum(museum) => museum.perform().unwrap_or_else(|exit| exit),
-        Order::Twice(target) => twice(target),
+        Order::Twice(setup) => twice(setup),
     }
 }
 
 /// Performs this command again in a sandbox, and returns its exit status.
-fn in_sandbox(target: &Target, program: Program) -> Result<Exit, String> {
-    let sandbox = Sandbox::probe(program, needs_filter(target.scenario))?;
+fn in_sandbox(setup: &Setup<'_>, program: Program) -> Result<Exit, String> {
+    let sandbox = Sandbox::probe(program, needs_filter(setup.scenario))?;
     let status = sandbox.repeat_command();
     let status = status.map_err(|error| format!("the sandbox does not start: {error}"))?;
     let exits = [Exit::Pass, Exit::Bug, Exit::Unknown, Exit::Harness];
@@ -68,30 +68,30 @@ fn in_sandbox(target: &Target, program: Program) -> Result<Exit, String> {
 }
 
 /// Performs one run. Saves the history, the trace and the page if their paths are given.
-fn once(target: &Target, output: Output, [history, trace, report]: [Option<&Path>; 3]) -> Exit {
-    announce(target);
+fn once(setup: &Setup<'_>, output: Output, [history, trace, report]: [Option<&Path>; 3]) -> Exit {
+    announce(setup);
     let keep = trace.or(report).map_or(Keep::Last(KEPT), |_| Keep::All);
-    let Some(run) = attempt(target, keep) else {
+    let Some(run) = attempt(setup, keep) else {
         return harness_failed(
-            target,
+            setup,
             output,
             "the harness panicked; standard error has the message".to_owned(),
         );
     };
     let saved = save(history, |file| write::write(&run.history, file)).and_then(|()| {
-        let lines = run.recording.lines.join("\n");
+        let lines = run.transcript.recording.lines.join("\n");
         save(trace, |mut file| {
             file.write_all(lines.as_bytes())?;
             file.flush()
         })
     });
     let saved = saved.and_then(|()| match report {
-        Some(path) => save_page(target, &run, path),
+        Some(path) => save_page(setup, &run, path),
         None => Ok(()),
     });
     if let Err(reason) = saved {
         eprintln!("chaos: {reason}");
-        return harness_failed(target, output, reason);
+        return harness_failed(setup, output, reason);
     }
     match output {
         Output::Text => say(&text::page(&run.report)),
@@ -99,7 +99,7 @@ fn once(target: &Target, output: Output, [history, trace, report]: [Option<&Path
             Ok(line) => say(&line),
             Err(error) => {
                 let reason = format!("the report cannot be written: {error}");
-                return harness_failed(target, output, reason);
+                return harness_failed(setup, output, reason);
             }
         },
     }
@@ -108,13 +108,12 @@ fn once(target: &Target, output: Output, [history, trace, report]: [Option<&Path
 
 /// Compares two runs of one seed. A difference is a bug of the harness, because no failure could
 /// then be repeated.
-fn twice(target: &Target) -> Exit {
-    announce(target);
-    let (Some(first), Some(second)) = (attempt(target, Keep::All), attempt(target, Keep::All))
-    else {
-        return harness_failed(target, Output::Text, String::new());
+fn twice(setup: &Setup<'_>) -> Exit {
+    announce(setup);
+    let (Some(first), Some(second)) = (attempt(setup, Keep::All), attempt(setup, Keep::All)) else {
+        return harness_failed(setup, Output::Text, String::new());
     };
-    match same(&first.recording, &second.recording) {
+    match same(&first.transcript.recording, &second.transcript.recording) {
         Ok(()) => {
             let (digest, events) = (&first.report.trace_digest, first.report.trace_events);
             say(&format!(
@@ -124,14 +123,9 @@ fn twice(target: &Target) -> Exit {
         }
         Err(difference) => {
             say(&difference.to_string());
-            let Target {
-                scenario,
-                seed,
-                world,
-            } = target;
             say(&format!(
-                "repeat: chaos twice {} --seed {seed} --world {world}",
-                scenario.arguments
+                "repeat: {}",
+                setup.repeat().replacen(" run ", " twice ", 1)
             ));
             Exit::Harness
         }
@@ -139,31 +133,24 @@ fn twice(target: &Target) -> Exit {
 }
 
 /// Prints the first line: the seed, and all options that follow from it.
-fn announce(target: &Target) {
-    let Target {
-        scenario,
-        seed,
-        world,
-    } = target;
-    let options = options(scenario, *seed, *world);
+fn announce(setup: &Setup<'_>) {
+    let (seed, name, world) = (setup.seed, &setup.scenario.name, setup.world);
     say(&format!(
-        "seed={seed} scenario={} world={world} {options}",
-        scenario.name
+        "seed={seed} scenario={name} world={world} {setup}"
     ));
 }
 
 /// Performs a run. If the harness panics, there is no answer, and standard error has the message.
-pub(crate) fn attempt(target: &Target, keep: Keep) -> Option<Run> {
-    let run = || run(target.scenario, target.seed, target.world, keep);
+pub(crate) fn attempt(setup: &Setup<'_>, keep: Keep) -> Option<Run> {
+    let run = || run(setup, keep);
     catch_unwind(AssertUnwindSafe(run)).ok()
 }
 
 /// Prints how to repeat the run, and a report for programs that read the last line.
-fn harness_failed(target: &Target, output: Output, reason: String) -> Exit {
-    let (scenario, seed, world) = (target.scenario, target.seed, target.world);
-    say(&format!("repeat: {}", repeat(scenario, seed, world)));
+fn harness_failed(setup: &Setup<'_>, output: Output, reason: String) -> Exit {
+    say(&format!("repeat: {}", setup.repeat()));
     if output == Output::Json
-        && let Ok(line) = json::line(&not_run(scenario, seed, world, reason))
+        && let Ok(line) = json::line(&not_run(setup, reason))
     {
         say(&line);
     }
@@ -171,8 +158,8 @@ fn harness_failed(target: &Target, output: Output, reason: String) -> Exit {
 }
 
 /// Writes the page of a run whose trace is complete.
-pub(crate) fn save_page(target: &Target, run: &Run, path: &Path) -> Result<(), String> {
-    let page = page::run(&document(run, target.scenario)).map_err(|error| error.to_string())?;
+pub(crate) fn save_page(setup: &Setup<'_>, run: &Run, path: &Path) -> Result<(), String> {
+    let page = page::run(&document(run, setup)).map_err(|error| error.to_string())?;
     save(Some(path), |mut file| {
         file.write_all(page.as_bytes())?;
         file.flush()

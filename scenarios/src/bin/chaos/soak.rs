@@ -16,8 +16,8 @@ use quorate_scenarios::processes::sandbox::Sandbox;
 use quorate_scenarios::processes::{Program, needs_filter};
 use quorate_scenarios::run::not_run;
 use quorate_scenarios::scenario::Refusal;
-use quorate_scenarios::soak::{Rota, Sharing, Turn};
-use quorate_scenarios::{EngineName, Scenario, catalog};
+use quorate_scenarios::soak::{Schedule, Sharing, Turn};
+use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
 use quorate_sim::seed::Seed;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -61,7 +61,7 @@ enum Job {
 struct Soak<'a> {
     args: &'a SoakArgs,
     scenarios: &'a [&'static Scenario],
-    rota: Rota,
+    schedule: Schedule,
     workers: Workers<Job>,
     /// Jobs that start before the next run, with their command lines.
     chores: VecDeque<(Job, Vec<String>)>,
@@ -102,12 +102,8 @@ pub(crate) fn soak(
         }
     };
     for (scenario, refusal) in refused {
-        let report = not_run(
-            scenario,
-            Seed::new(1),
-            EngineName::Processes,
-            refusal.to_string(),
-        );
+        let setup = Setup::new(scenario, Seed::new(1), EngineName::Processes);
+        let report = not_run(&setup, refusal.to_string());
         soak.print(&report);
         soak.document.add(&report);
     }
@@ -135,7 +131,7 @@ impl<'a> Soak<'a> {
         let seeds = args.seeds.clone().unwrap_or(fresh..fresh + 1_000_000_000);
         let sharing = args.lasts.map_or(Sharing::Seeds, |_| Sharing::Time);
         let weights = scenarios.iter().map(|scenario| scenario.weight);
-        let rota = Rota::new(weights, sharing, &seeds, args.shard, args.worlds().to_vec());
+        let schedule = Schedule::new(weights, sharing, &seeds, args.shard, args.worlds().to_vec());
 
         let at = humantime::format_rfc3339_seconds(date).to_string();
         let mut document = SoakDocument::new(&at, &args.tested);
@@ -183,8 +179,8 @@ impl<'a> Soak<'a> {
         Ok(Self {
             args,
             scenarios,
-            progress: Progress::new(args.seeds.as_ref().map(|_| rota.runs()), args.lasts),
-            rota,
+            progress: Progress::new(args.seeds.as_ref().map(|_| schedule.runs()), args.lasts),
+            schedule,
             workers: Workers::new(),
             chores,
             unprinted: BTreeMap::new(),
@@ -245,7 +241,7 @@ impl<'a> Soak<'a> {
         {
             return None;
         }
-        let turn = self.rota.next()?;
+        let turn = self.schedule.next()?;
         self.started += 1;
         Some((Job::Run(self.started - 1, turn), self.arguments(turn)))
     }
@@ -260,17 +256,16 @@ impl<'a> Soak<'a> {
         arguments
     }
 
+    fn setup(&self, turn: Turn) -> Setup<'static> {
+        Setup::new(self.scenarios[turn.scenario], turn.seed, turn.world)
+    }
+
     /// The option, the name and the path of each file that a run of real processes writes.
     fn real_files(&self, turn: Turn) -> Vec<(&'static str, String, PathBuf)> {
         if !self.args.is_real() {
             return Vec::new();
         }
-        let run = not_run(
-            self.scenarios[turn.scenario],
-            turn.seed,
-            turn.world,
-            String::new(),
-        );
+        let run = not_run(&self.setup(turn), String::new());
         // The same seed is another run in another soak, so the name holds the soak.
         let soak = &self.document.shards[0].id;
         let file = |(option, extension)| {
@@ -306,9 +301,9 @@ impl<'a> Soak<'a> {
             Job::Run(number, turn) => {
                 let report = report.unwrap_or_else(|| {
                     let reason = format!("the process of the run left no report: {}", ended.status);
-                    not_run(self.scenarios[turn.scenario], turn.seed, turn.world, reason)
+                    not_run(&self.setup(turn), reason)
                 });
-                self.rota.charge(turn, report.cpu_seconds);
+                self.schedule.charge(turn, report.cpu_seconds);
                 self.progress.count(report.verdict);
                 if !self.args.until_found {
                     self.count(turn, &report);
@@ -384,7 +379,7 @@ impl<'a> Soak<'a> {
 
     /// Adds a run to the sums. The first run of a kind of failure is saved and gets a page.
     fn count(&mut self, turn: Turn, report: &RunReport) {
-        let options = self.scenarios[turn.scenario].options(turn.seed);
+        let options = self.setup(turn).options;
         self.document.expect(&report.scenario, options.strikes());
         let is_new = self.document.add(report);
         self.sort_files(turn, report, is_new);

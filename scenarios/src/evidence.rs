@@ -1,0 +1,90 @@
+//! What a world leaves behind: the facts by which a run is judged, and its transcript.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_jepsen_style::check::Report;
+use quorate_jepsen_style::history::History;
+use quorate_sim::determinism::Recording;
+use quorate_sim::log::LogLine;
+use quorate_sim::progress::Stall;
+
+use crate::scenario::Listed;
+use crate::sql::Record;
+
+/// The facts by which a run is judged. All times are on the clock of the trace.
+#[derive(Debug, Clone)]
+pub struct Evidence {
+    /// The calls of the clients of the etcd API, or why there are none.
+    pub history: Result<History, String>,
+    /// The calls of the clients of SQL, if the run had any.
+    pub sql: Option<Record>,
+    /// The broken invariants and the panics, in the order of time.
+    pub breaches: Vec<Report>,
+    /// When clients began to call.
+    pub asked_since: Duration,
+    /// When the faults were over.
+    pub healed_at: Duration,
+    /// When the run ended.
+    pub ended: Duration,
+    /// Why the cluster did not converge, if it did not.
+    pub stuck: Option<String>,
+    /// The first time that nodes did not serve, although a quorum was able to.
+    pub stall: Option<Stall>,
+    /// Whether no quorum was able in the end.
+    pub lost_quorum: bool,
+    /// The state of each node on a line, if the cluster did not converge.
+    pub standing: String,
+    /// The faults, also those that found no target.
+    pub injected: Vec<Listed>,
+    /// How often each fault struck.
+    pub fired: BTreeMap<String, u64>,
+    /// How often nodes reported each kind of event.
+    pub told: BTreeMap<String, u64>,
+    /// Whether the servers were etcd, which is judged for safety alone.
+    pub is_etcd: bool,
+}
+
+impl Evidence {
+    /// A history and the reason why the cluster did not converge, without further facts.
+    #[must_use]
+    pub fn of(history: Result<History, String>, stuck: Option<String>) -> Self {
+        Self {
+            history,
+            sql: None,
+            breaches: Vec::new(),
+            asked_since: Duration::ZERO,
+            healed_at: Duration::ZERO,
+            ended: Duration::ZERO,
+            stuck,
+            stall: None,
+            lost_quorum: false,
+            standing: String::new(),
+            injected: Vec::new(),
+            fired: BTreeMap::new(),
+            told: BTreeMap::new(),
+            is_etcd: false,
+        }
+    }
+
+    /// The evidence of a cluster that did not form for this reason.
+    pub(crate) fn unformed(reason: &str) -> Self {
+        let history = Err("no client asked anything, because the cluster did not form".to_owned());
+        Self::of(history, Some(format!("in the beginning: {reason}")))
+    }
+}
+
+/// What a reader needs beside the evidence to follow a run. No verdict depends on it.
+#[derive(Debug, Clone)]
+pub struct Transcript {
+    /// The trace, to be compared with another run of the seed.
+    pub recording: Recording,
+    /// The log lines of the nodes, if the whole trace was kept.
+    pub log: Vec<LogLine>,
+    /// The simulated time of the run. It is zero for real processes.
+    pub simulated: Duration,
+    /// The CPU time of the run.
+    pub cpu: Duration,
+    /// The real program under test, as `--target` names it.
+    pub program: Option<String>,
+}

@@ -1,0 +1,84 @@
+//! The setup of one run: a scenario, a seed and a world, and the options that follow from them.
+
+use std::fmt;
+
+use quorate_sim::faults::Kind;
+use quorate_sim::options::Options;
+use quorate_sim::seed::Seed;
+
+use super::Scenario;
+use crate::engine::EngineName;
+
+/// Everything that is decided before a run begins.
+#[derive(Debug, Clone)]
+pub struct Setup<'a> {
+    /// The scenario.
+    pub scenario: &'a Scenario,
+    /// The seed.
+    pub seed: Seed,
+    /// The world.
+    pub world: EngineName,
+    /// What the seed has drawn for the cluster and its faults.
+    pub options: Options,
+}
+
+impl<'a> Setup<'a> {
+    /// Derives the options of a run.
+    #[must_use]
+    pub fn new(scenario: &'a Scenario, seed: Seed, world: EngineName) -> Self {
+        Self {
+            scenario,
+            seed,
+            world,
+            options: scenario.options(seed),
+        }
+    }
+
+    /// The command that repeats the run.
+    #[must_use]
+    pub fn repeat(&self) -> String {
+        let (arguments, seed, world) = (&self.scenario.arguments, self.seed, self.world);
+        format!("chaos run {arguments} --seed {seed} --world {world}")
+    }
+
+    /// The kinds of faults that the run may have, drawn or listed.
+    #[must_use]
+    pub fn kinds(&self) -> Vec<Kind> {
+        let drawn = self.options.faults.iter().map(|(kind, _)| *kind);
+        let listed = self.scenario.listed.iter().map(|listed| listed.kind);
+        drawn.chain(listed).collect()
+    }
+
+    /// The counts of which one shows that the faults have struck. A run without faults has none.
+    #[must_use]
+    pub fn marks(&self) -> Vec<&'a str> {
+        if !self.scenario.marks.is_empty() {
+            return self.scenario.marks.iter().map(String::as_str).collect();
+        }
+        let kinds = self.kinds().into_iter();
+        kinds.flat_map(Kind::strikes).copied().collect()
+    }
+}
+
+/// Everything that the run varies, in one line.
+impl fmt::Display for Setup<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let options = &self.options;
+        if self.world != EngineName::Processes {
+            return options.fmt(f);
+        }
+        let weighted = |(kind, weight): &(Kind, _)| format!("{}:{weight}", kind.name());
+        write!(
+            f,
+            "nodes={} faults={} every={:?} lasts={:?}",
+            options.nodes,
+            Vec::from_iter(options.faults.iter().map(weighted)).join(","),
+            options.fault_every,
+            options.fault_lasts
+        )?;
+        if self.scenario.faults.swarm {
+            f.write_str(" swarm=only-the-kinds-of-this-world")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,197 @@
+//! A run in a simulator: form the cluster, disturb it, heal it, and let it converge.
+//!
+//! Liveness has two clocks. From the first request on, nodes have to serve whenever a quorum is
+//! able to ([`quorate_sim::progress`]). From the heal on, the whole cluster has to converge.
+//!
+//! Clients run on a machine of their own, which no partition cuts off. So they reach both sides of
+//! every cut, and a reader on the wrong side finds a node that serves stale reads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::raft::config::{LONGEST_HEARTBEAT, Timing};
+use quorate::runtime::buggify;
+use quorate_jepsen_style::history::{History, write};
+use quorate_sim::cluster::Cluster;
+use quorate_sim::cpu::thread_cpu_time;
+use quorate_sim::determinism::Recording;
+use quorate_sim::engine::Engine;
+use quorate_sim::faults::Kind;
+use quorate_sim::host::HostId;
+use quorate_sim::trace::{Detail, Digest, Keep, Place};
+use quorate_sim::world::{Answer, SimulatedTime, SimulatedWorld, World, simulate};
+
+use crate::breach::{breaches, standing};
+use crate::disturb::disturb;
+use crate::evidence::{Evidence, Transcript};
+use crate::heal::Heal;
+use crate::scenario::{Expect, Setup};
+use crate::sql;
+use crate::traffic::{Endpoint, Limits, Target, Traffic};
+
+/// How soon a cluster has to form while nothing disturbs it.
+const FORMS_WITHIN: Duration = Duration::from_secs(60);
+/// The machine of the clients of the etcd API. Nodes have lower numbers.
+const CLIENTS: HostId = HostId::new(200);
+/// The count of nodes that vote at the end and did not at the beginning.
+const ROLE_CHANGED: &str = "role-changed";
+
+/// Performs a run on the engine `E`.
+pub(crate) fn perform<E: Engine>(setup: &Setup<'_>, keep: Keep) -> (Evidence, Transcript) {
+    simulate::<E, _>(setup.seed, keep, |world| {
+        if let Some(bug) = &setup.scenario.bug {
+            buggify::plant(&format!("bug/{bug}"));
+        }
+        // Nodes read their limits when they start.
+        let limits = Limits::draw(setup.seed.labelled("limits").number());
+        let all = limits.0.iter().copied().chain(sql::limit(setup.seed));
+        buggify::set_limits(all.collect());
+
+        let mut cluster = Cluster::plug(world, setup.options.clone());
+        let mut evidence = match cluster.form(FORMS_WITHIN) {
+            Ok(()) => test(&mut cluster, setup, limits),
+            Err(reason) => Evidence::unformed(&reason.to_string()),
+        };
+        observe(&mut cluster, &mut evidence);
+        drop(cluster);
+        if let Ok(history) = &evidence.history {
+            note(world, history);
+        }
+        if let Some(sql) = &evidence.sql {
+            note(world, &sql.history());
+        }
+        let transcript = Transcript {
+            recording: Recording::of(world.trace()),
+            log: world.log().lines(),
+            simulated: world.now(),
+            cpu: thread_cpu_time(),
+            program: None,
+        };
+        (evidence, transcript)
+    })
+}
+
+/// Performs the phases of a run on a cluster that has formed.
+fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limits) -> Evidence {
+    let (scenario, time, heal) = (setup.scenario, setup.scenario.time, Heal::default());
+    let first_voters = voters(cluster.world());
+
+    let sql = sql::Clients::start(cluster, setup, heal.clone());
+    let asked_since = cluster.world().now();
+    let history = start_clients(cluster, setup, limits, heal.clone());
+    cluster.demand_progress(time.progress);
+    cluster.world().set_buggify(setup.options.buggify);
+    let injected = disturb(cluster, setup);
+
+    if scenario.expect == Expect::Convergence {
+        cluster.heal();
+    }
+    let deadline = cluster.world().now() + time.healed + time.converge;
+    // A heal does not end a change of members, and such a change may move the leadership.
+    let changed = cluster.finish_changes(time.healed + time.converge);
+    let healed_at = cluster.world().now();
+    heal.announce();
+    let history = cluster.until(time.clients_end_within(), || history.take());
+    let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
+    let sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
+    let stall = cluster.finish_progress(time.progress * 2).err();
+    let left = deadline.saturating_sub(cluster.world().now());
+    let converged = changed
+        .and_then(|()| cluster.converge(left))
+        .and_then(|()| cluster.reports_truly())
+        .and_then(|()| cluster.refuses_void_line());
+
+    let stuck = converged.err().map(|why| format!("after the heal: {why}"));
+    let promoted = voters(cluster.world()).difference(&first_voters).count() as u64;
+    let promoted = (promoted > 0).then(|| (ROLE_CHANGED.to_owned(), promoted));
+    let mut evidence = Evidence {
+        sql,
+        asked_since,
+        healed_at,
+        stall,
+        lost_quorum: !cluster.conditions().has_quorum(),
+        injected,
+        fired: promoted.into_iter().collect(),
+        ..Evidence::of(history, stuck)
+    };
+    if let Some(disaster) = scenario.disaster.filter(|_| evidence.stuck.is_none()) {
+        let overcome = cluster.overcome(disaster, time.converge).err();
+        evidence.stuck = overcome.map(|why| format!("after the disaster: {why}"));
+    }
+    evidence
+}
+
+/// Lets the clients of the etcd API prepare the cluster, and then starts them.
+fn start_clients<E: Engine>(
+    cluster: &mut Cluster<'_, E>,
+    setup: &Setup<'_>,
+    limits: Limits,
+    heal: Heal,
+) -> Answer<Result<History, String>> {
+    let (options, faults) = (&setup.options, setup.kinds());
+    // Clients also call the machines in reserve, which respond once they have joined. A worker
+    // serves no clients.
+    let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+    let servers = machines.filter(|host| !cluster.is_worker(*host));
+    let endpoints = servers.map(Endpoint::of).collect();
+    let world = cluster.world();
+    world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
+    let _ = world.start(CLIENTS);
+    // A fault that delays two responses in a row looks like a long link for a while.
+    let slowest_heartbeat = match faults.is_empty() {
+        true => options.latency() * 2,
+        false => LONGEST_HEARTBEAT,
+    };
+    let timing = Timing::new(options.heartbeat);
+    let target = Target {
+        endpoints,
+        limits,
+        is_etcd: false,
+        is_faultless: faults.is_empty() && !options.buggify,
+        // Several faults of one clock may overlap.
+        drift_per_million: (!faults.contains(&Kind::Jump))
+            .then(|| 3 * u64::from(options.drift().unsigned_abs())),
+        election_timeout: timing.election().1,
+        stretched_election_timeout: timing.with_heartbeat(slowest_heartbeat).election().1,
+        now: world.now(),
+    };
+    let preparing = Traffic::prepare(target, setup.scenario.workload.clone(), setup.seed);
+    let prepared = world.run(CLIENTS, Traffic::READY_WITHIN, Box::pin(preparing));
+    let time = setup.scenario.time;
+    world.spawn(CLIENTS, async move {
+        let traffic = prepared.ok_or("the clients did not prepare the cluster in time")??;
+        Ok(Box::pin(traffic.run(time, heal)).await.history())
+    })
+}
+
+/// Adds to the evidence what the world has seen.
+fn observe<E: Engine>(cluster: &mut Cluster<'_, E>, evidence: &mut Evidence) {
+    evidence.ended = cluster.world().now();
+    if evidence.stuck.is_some() {
+        evidence.standing = standing(cluster);
+    }
+    evidence.breaches = breaches(cluster);
+    let owned = |(name, times): (&str, u64)| (name.to_owned(), times);
+    let world = cluster.world();
+    evidence.fired.extend(world.fired().into_iter().map(owned));
+    evidence.told = world.witness().told().into_iter().map(owned).collect();
+    let sql = evidence.sql.iter().flat_map(sql::Record::counts);
+    evidence.told.extend(sql);
+}
+
+/// The members that vote in the newest applied configuration.
+fn voters<E: Engine>(world: &SimulatedWorld<E>) -> BTreeSet<u64> {
+    let newest = world.witness().configuration().into_iter();
+    newest.flat_map(|newest| newest.voters).flatten().collect()
+}
+
+/// Adds the digest of all responses to the trace.
+fn note<E: Engine>(world: &SimulatedWorld<E>, history: &History) {
+    let mut lines = Vec::new();
+    write::write(history, &mut lines).expect("memory takes everything");
+    let digest = Detail::Number(Digest::of(&lines).value());
+    world
+        .trace()
+        .record(world.now(), Place::World, "history", digest);
+}
