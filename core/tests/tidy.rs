@@ -468,7 +468,11 @@ fn a_markdown_file_has_one_title() {
 
 #[test]
 fn the_readme_is_a_front_page() {
-    let lines = include_str!("../../README.md").lines().count();
+    let readme = include_str!("../../README.md");
+    for command in ["cargo run --release -- start", "cargo test --workspace"] {
+        assert!(readme.contains(command), "the README lacks `{command}`");
+    }
+    let lines = readme.lines().count();
     assert!(lines <= 200, "{lines} lines: move some into core/docs");
 }
 
@@ -661,24 +665,48 @@ fn the_architecture_names_files_that_exist() {
     assert_none("The map names files that exist.", &missing);
 }
 
+/// Whether a test of this name exists.
+fn is_test(sources: &[Source], name: &str) -> bool {
+    let mut rust = sources.iter().filter(|source| source.is("rs"));
+    rust.any(|source| {
+        let Some((before, after)) = source.text.split_once(&format!("fn {name}")) else {
+            return false;
+        };
+        let item = before.rsplit("\n\n").next().unwrap_or_default();
+        // A simulated test is generic, and a macro runs it on both engines.
+        after.starts_with("<E: Engine>()") && before.contains(name)
+            || after.starts_with('(') && (item.contains("#[test]") || item.contains("::test"))
+    })
+}
+
+#[test]
+fn each_finding_names_its_guard_or_says_none() {
+    let sources = sources();
+    let exists = |guard: &str| {
+        let name = guard.rsplit("::").next().unwrap_or_default();
+        sources.iter().any(|source| source.path == guard) || is_test(&sources, name)
+    };
+    let (mut rows, mut found) = (0, Vec::new());
+    let tables = include_str!("../../sim/FINDINGS.md").split("| guarded by |\n");
+    for table in tables.skip(1) {
+        for row in table.lines().skip(1).take_while(|row| !row.is_empty()) {
+            rows += 1;
+            let guards = row.rsplit('|').nth(1).unwrap_or_default().trim();
+            let mut named = guards.split(", ").map(|guard| guard.trim_matches('`'));
+            if guards != "none" && !named.all(|guard| !guard.is_empty() && exists(guard)) {
+                found.push(row.to_owned());
+            }
+        }
+    }
+    assert!(rows > 80, "only {rows} findings were found");
+    assert_none("A guard is a test or a file. A seed is none.", &found);
+}
+
 #[test]
 fn each_claim_about_security_names_a_test_that_exists() {
     let sources = sources();
     let security = sources.iter().find(|source| source.path == "SECURITY.md");
     let security = security.expect("SECURITY.md is there");
-    let is_test = |name: &str| {
-        let rust = sources.iter().filter(|source| source.is("rs"));
-        rust.into_iter().any(|source| {
-            let Some((before, _)) = source.text.split_once(&format!("fn {name}")) else {
-                return false;
-            };
-            let after = &source.text[before.len() + "fn ".len() + name.len()..];
-            let attribute = before.lines().rev().find(|line| line.contains("#["));
-            // A simulated test is generic, and a macro runs it on both engines.
-            after.starts_with("<E: Engine>()")
-                || after.starts_with("()") && attribute.is_some_and(|line| line.contains("test"))
-        })
-    };
     let (mut claims, mut found) = (0, Vec::new());
     for (number, line) in security.lines() {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
@@ -690,7 +718,7 @@ fn each_claim_about_security_names_a_test_that_exists() {
         }
         claims += 1;
         for name in tests.split(", ").map(|name| name.trim_matches('`')) {
-            if name.is_empty() || !is_test(name) {
+            if name.is_empty() || !is_test(&sources, name) {
                 found.push(format!("SECURITY.md:{number}: {name:?}"));
             }
         }
