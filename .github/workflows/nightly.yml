@@ -1,5 +1,5 @@
 # The nightly soak: one build, four shards with fresh seeds, and one page as the artifact `night`.
-# Beside it, the coverage of the catalogue.
+# Beside it, the coverage of the catalogue and the museum of planted bugs.
 name: Nightly soak
 
 on:
@@ -81,6 +81,39 @@ jobs:
         with:
           name: coverage
           path: coverage.txt
+          overwrite: true
+
+  # The job fails if a planted bug is missed. `chaos` builds a copy of the checkout with the bugs.
+  museum:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 355
+    strategy:
+      fail-fast: false
+      matrix:
+        folder: [scenarios]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - uses: actions/download-artifact@v5
+        with:
+          name: programs
+          path: target/programs
+      - name: Museum
+        shell: bash
+        env:
+          TABLE: ${{ matrix.folder }}/museum.toml
+        run: |
+          chmod +x target/programs/chaos
+          target/programs/chaos museum "$TABLE" --cpu 10m --seeds 1000 |
+            tee -a museum.md "$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: museum-${{ matrix.folder }}
+          path: museum.md
           overwrite: true
 
   page:

@@ -97,7 +97,7 @@ fn planted_bugs_stand_in_their_macro() {
         sources(&root().join(folder), &mut text);
     }
     let places = Vec::from_iter(text.match_indices("\"bug/").map(|(at, _)| at));
-    assert!(places.len() >= 40, "they are in the sources: {places:?}");
+    assert!(!places.is_empty(), "they are in the sources");
     for at in places {
         let is_in_macro = text[..at].trim_end().ends_with("planted!(");
         assert!(is_in_macro, "{:?}", text[at..].lines().next());

@@ -2,7 +2,6 @@
 
 use prost::Message as _;
 use quorate_base::proto::store::{SqlDatabase, SqlPage, SqlPiece};
-use quorate_runtime::planted;
 use rusqlite::{Connection, params};
 
 use crate::pages::PAGE_BYTES;
@@ -101,12 +100,6 @@ impl Dump {
         let full = piece.pages.get(PIECE_PAGES as usize - 1);
         self.last = full.map(|last| (last.page, last.since.cast_signed()));
         self.place += usize::from(self.last.is_none());
-        if scope == Scope::Replica && planted!("bug/sql.snapshot-lacks-last-change") {
-            piece.pages.retain(|page| page.since != database.version);
-        }
-        if scope == Scope::Replica && planted!("bug/sql.snapshot-forgets-idle-database") {
-            piece.databases.retain(|it| it.version + 10 > self.applied);
-        }
         if scope == Scope::Content {
             for page in &mut piece.pages {
                 page.since = 0;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_base::proto::store::sql_command::Action;
 use quorate_base::proto::store::{LogId, SqlChange, SqlCommand, SqlDatabase, SqlStaged};
-use quorate_runtime::planted;
 use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
@@ -185,8 +184,7 @@ fn save(store: &Connection, database: &SqlDatabase) -> rusqlite::Result<()> {
 }
 
 fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlChange) -> Applied {
-    let is_outdated = part.base != database.version && !planted!("bug/sql.version-not-checked");
-    if part.database_id != database.id || is_outdated {
+    if part.database_id != database.id || part.base != database.version {
         return Ok(Err(Refusal::Outdated));
     }
     let mut last_page = match &database.staged {
@@ -229,9 +227,6 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         let mut insert = store.prepare_cached("INSERT INTO sql_pages VALUES (?1, ?2, ?3, ?4)")?;
         insert.execute(params![id, number, index, body])?;
     }
-    if planted!("bug/sql.version-committed-apart") {
-        store.execute_batch("COMMIT; BEGIN IMMEDIATE")?;
-    }
     if part.more {
         database.staged = Some(SqlStaged {
             id: part.id,
@@ -255,17 +250,13 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         )?;
         retire.execute(params![index, id, number, version])?;
     }
-    let pages = match planted!("bug/sql.shrunken-database-not-cut") {
-        true => part.pages.max(database.pages),
-        false => part.pages,
-    };
-    if pages < database.pages {
-        retire_above(store, &database, pages, at)?;
+    if part.pages < database.pages {
+        retire_above(store, &database, part.pages, at)?;
     }
     let changed = SqlDatabase {
         version: at.index,
         change_id: part.id,
-        pages,
+        pages: part.pages,
         staged: None,
         ..database
     };

@@ -25,7 +25,7 @@ use crate::proto::etcdserverpb::{
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, ResponseHeader,
 };
 use crate::proto::store::{AuthDisable, Caller, PasswordChange, UserAdd, command::Body};
-use crate::runtime::{self, planted};
+use crate::runtime;
 use crate::state::ROOT;
 
 /// The text of etcd's error when a password is given for a user without one. The error has no gRPC
@@ -157,9 +157,9 @@ async fn keep_or_hash<B: Backend>(
         .auth()
         .user(user)
         .map(|user| user.password_hash.to_vec());
-    let is_compared =
-        password.len() <= password::LONGEST && !planted!("bug/auth.same-password-ends-tokens");
-    if let Some(present) = present.filter(|_| is_compared) {
+    if let Some(present) = present
+        && password.len() <= password::LONGEST
+    {
         let password = password.clone();
         let kept = move || password::is_right(&password, &present).then_some(present);
         if let Some(kept) = backend.hashing(kept).await {

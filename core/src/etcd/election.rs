@@ -19,7 +19,6 @@ use crate::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::runtime::planted;
 use crate::state::Subscription;
 
 /// The texts of etcd's errors, which have no code of their own.
@@ -70,7 +69,7 @@ async fn say<B: Backend>(
         failure: Vec::new(),
     };
     let response = txn(backend, request).await?;
-    if !response.succeeded && !planted!("bug/lock.deposed-leader-proclaims") {
+    if !response.succeeded {
         return Err(Status::unknown(NOT_LEADER));
     }
     Ok(response.header)

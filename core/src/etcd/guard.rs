@@ -25,7 +25,6 @@ use crate::ids::{LeaseId, NodeId, Revision, Term};
 use crate::paths::Right;
 use crate::proto::etcdserverpb::{AlarmMember, Member, RangeRequest, RangeResponse};
 use crate::proto::store::{Caller, Command};
-use crate::runtime::planted;
 use crate::state::{
     Auth, Feed, Interest, KeyspaceHash, ReadError, Response, Rights, TimeLeft, Total,
 };
@@ -264,8 +263,7 @@ impl<B: Backend> Backend for Guarded<B> {
 
     fn check_token(&self) -> Result<(), EtcdError> {
         let has_ended = |token: &String| self.backend.token_owner(token).is_none();
-        let is_checked = self.auth().is_enabled() && !planted!("bug/watch.outlives-its-token");
-        if is_checked && self.token.as_ref().is_some_and(has_ended) {
+        if self.auth().is_enabled() && self.token.as_ref().is_some_and(has_ended) {
             return Err(EtcdError::InvalidAuthToken);
         }
         Ok(())

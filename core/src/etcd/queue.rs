@@ -283,9 +283,7 @@ impl<B: Backend> Place<B> {
             ..RangeRequest::default()
         };
         let (own, seen) = read(backend.as_ref(), own).await?;
-        if own.is_none_or(|own| own.create_revision != self.revision)
-            && !planted!("bug/lock.granted-after-expiry")
-        {
+        if own.is_none_or(|own| own.create_revision != self.revision) {
             return Err(Status::unknown("mutex: session is expired"));
         }
         Ok(super::convert::header(backend.as_ref(), seen))

@@ -22,7 +22,7 @@ use crate::proto::etcdserverpb::{
     TxnResponse,
 };
 use crate::proto::mvccpb::KeyValue;
-use crate::runtime::{fault_point, planted};
+use crate::runtime::fault_point;
 use crate::state::{LONGEST_RESPONSE, ReadError, Rejection, Total};
 
 /// The consistency of a read.
@@ -142,7 +142,7 @@ async fn range<B: Backend>(
     if request.revision > revision.0 {
         return Err(Rejection::FutureRevision.into());
     }
-    if request.revision <= 0 && !planted!("bug/txn.reads-at-several-revisions") {
+    if request.revision <= 0 {
         request.revision = revision.0;
     }
     let mut response = backend.range(request, Total::Counted).await?;

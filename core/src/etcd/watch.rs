@@ -24,7 +24,7 @@ use super::watchers::{Delivery, Watchers};
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
-use crate::runtime::{self, fault_point, limit, planted};
+use crate::runtime::{self, fault_point, limit};
 use crate::state::{Auth, Subscription};
 use crate::transport::{Fragmented, Messages};
 
@@ -237,9 +237,6 @@ impl<B: Backend> WatchStream<B> {
             }
             // The client has to list the keys again, as after a compaction.
             (_, Some(id)) => self.watchers.end_compacted(id, Revision(first.0 + 1)),
-            (_, None) if planted!("bug/watch.large-revision-ends-all") => {
-                self.watchers.compact(Revision(first.0 + 1));
-            }
             (_, None) => self.oversized = Some(first),
         }
         Ok(())

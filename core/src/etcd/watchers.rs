@@ -280,8 +280,7 @@ impl Watchers {
         };
         let wants = |filter: FilterType| !request.filters.contains(&filter.into());
         // The versions that the compacted revision has replaced are compacted away.
-        let is_kept = planted!("bug/watch.previous-value-outlives-compaction");
-        let previous_from = Revision(if is_kept { 0 } else { compacted.0 + 1 });
+        let previous_from = Revision(compacted.0 + 1);
         let watcher = Watcher {
             keys,
             _room: room,
@@ -339,7 +338,6 @@ impl Watchers {
             let refused = may_read(&watcher.keys.first, &watcher.keys.end).err()?;
             Some((*id, refused))
         });
-        let refused = refused.filter(|_| !planted!("bug/watch.survives-revoked-right"));
         for (watch_id, refused) in refused.collect::<Vec<_>>() {
             self.watchers.remove(&watch_id);
             self.ready
@@ -420,7 +418,7 @@ impl Watchers {
             let due = delivery
                 .changes
                 .iter()
-                .filter(|change| change.0 >= watcher.next || planted!("bug/watch.event-twice"));
+                .filter(|change| change.0 >= watcher.next);
             for event in due.flat_map(|change| &change.1) {
                 let Some(wanted) = watcher.wants(event) else {
                     continue;
@@ -501,9 +499,6 @@ impl Watchers {
 
     /// The revision up to which every watcher was sent its events, at most `head`.
     pub(super) fn reached(&self, head: Revision) -> Revision {
-        if planted!("bug/watch.progress-ahead-of-events") {
-            return head;
-        }
         let reached = self.watchers.values().map(|watcher| watcher.next.0 - 1);
         Revision(reached.min().map_or(head.0, |reached| reached.min(head.0)))
     }
@@ -513,7 +508,7 @@ impl Watchers {
     pub(super) fn is_any_beyond(&self, reached: Revision) -> bool {
         let is_beyond =
             |watcher: &Watcher| watcher.start <= reached && watcher.next.0 - 1 > reached.0;
-        self.watchers.values().any(is_beyond) && !planted!("bug/watch.progress-goes-back")
+        self.watchers.values().any(is_beyond)
     }
 
     /// Whether the client may hear of progress up to `head`. As in etcd, there has to be a watcher,

@@ -11,7 +11,6 @@ use super::host::{API_NAME, Program, Request};
 use super::plan::{ADMIN_CONFIG, Draft, REMOTE_CONFIG};
 use super::purpose::{ADMINS, DNS, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
 use crate::ids::NodeId;
-use crate::runtime::planted;
 use crate::tls::pem;
 
 /// After a removal the API servers restart one after the other, this long apart.
@@ -161,10 +160,8 @@ fn add_authorization(draft: &mut Draft<'_>) -> String {
     let nowhere = draft.file("etc/nowhere.conf", nowhere.to_string());
     // No member has the id 0. With it the list is never empty.
     let mut removed = vec![member_group(0)];
-    if !planted!("bug/kubernetes.removed-member-keeps-rights") {
-        let tombstones = draft.me.view.tombstones.keys();
-        removed.extend(tombstones.map(|node| member_group(node.0)));
-    }
+    let tombstones = draft.me.view.tombstones.keys();
+    removed.extend(tombstones.map(|node| member_group(node.0)));
     let removed = Value::from(removed);
     let is_removed = format!("has(request.groups) && request.groups.exists(g, g in {removed})");
     let configuration = json!({

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::plan::Launch;
-use crate::runtime::{Instant, planted};
+use crate::runtime::Instant;
 
 /// The time between SIGTERM and SIGKILL.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
@@ -91,11 +91,8 @@ pub(super) fn decide(
         return (is_due && missing(wanted?, facts).is_none()).then_some(Action::Start);
     };
     if let Some(terminated) = run.terminated {
-        if wanted.is_some() && planted!("bug/kubernetes.started-before-its-end") {
-            return Some(Action::Start);
-        }
         let is_late = now - terminated >= GRACE;
-        return (is_late && !planted!("bug/kubernetes.hung-program-stays")).then_some(Action::Kill);
+        return is_late.then_some(Action::Kill);
     }
     let Some(wanted) = wanted else {
         return Some(Action::Terminate("it is not wanted any more"));

@@ -15,7 +15,7 @@ use super::context::{Context, OwnNode, Seated};
 use super::host::Request;
 use super::purpose::Purpose;
 use crate::membership::MemberView;
-use crate::runtime::{self, planted};
+use crate::runtime;
 use crate::state::kubernetes::check_name;
 
 /// The label of the Nodes that members have registered.
@@ -151,9 +151,6 @@ fn is_former(node: &Metadata, view: &MemberView) -> bool {
 }
 
 async fn delete_former(context: &Context) -> Result<(), String> {
-    if planted!("bug/kubernetes.node-outlives-its-member") {
-        return Ok(());
-    }
     // The version 0 lets the API server respond from its cache.
     let listed = get::<List>(context, Purpose::Admin, "/api/v1/nodes?resourceVersion=0").await?;
     let (mut nodes, view) = (listed.map_or_else(Vec::new, |it| it.items), context.view());

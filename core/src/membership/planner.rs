@@ -27,7 +27,7 @@ use super::plan::{Plan, Reason, RoleChange, Step, Why};
 use super::policy::{Policy, largest_odd};
 use super::role::{Duty, MemberFacts, Role, Signer};
 use crate::ids::NodeId;
-use crate::runtime::{Instant, planted};
+use crate::runtime::Instant;
 
 /// The state of Raft that the planner needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,9 +232,6 @@ impl<'a> Planner<'a> {
 
     /// Swaps a voter that is lost, far behind or leaving for the best standby.
     fn replace_voter(&mut self) -> Option<Step> {
-        if planted!("bug/members.lost-voter-not-replaced") {
-            return None;
-        }
         let voters = self.assessment.with_role(Role::Voter);
         let out = voters
             .filter(|member| member.should_be_replaced(self.policy))
@@ -500,7 +497,6 @@ impl<'a> Planner<'a> {
         let demoted = self
             .voters
             .difference(&voters)
-            .filter(|_| !planted!("bug/members.demotion-not-recorded"))
             .map(|node| (*node, Role::Standby));
         let roles: BTreeMap<NodeId, Role> = promoted.chain(demoted).collect();
         Some(Step::ChangeRoles(RoleChange { roles, voters, why }))

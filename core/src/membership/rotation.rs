@@ -18,7 +18,7 @@ use super::view::MemberView;
 use crate::ids::NodeId;
 use crate::proto::peer::KeyReport;
 use crate::proto::store::{Member, Role, Rotation, RotationPhase};
-use crate::runtime::{WallTime, planted};
+use crate::runtime::WallTime;
 
 /// What the leader has to do for a rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,6 @@ pub fn plan_rotation(
             let ready = those(&|row| lacks_key(row) && report(row).trusts == new);
             match ready.first() {
                 Some(voter) => RotationStep::HandOver(*voter),
-                None if planted!("bug/rotation.absent-member-ignored") => RotationStep::Advance,
                 None => advance_after(those(&|row| report(row).trusts != new)),
             }
         }

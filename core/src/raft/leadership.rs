@@ -17,7 +17,7 @@ use super::runtime::RaftInstant;
 use super::types::{Metrics, NodeRaft};
 use crate::event::Event;
 use crate::ids::NodeId;
-use crate::runtime::{self, Instant, fault_point, planted};
+use crate::runtime::{self, Instant, fault_point};
 
 /// Why leadership was not transferred to the node that was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +81,7 @@ impl Leadership {
     /// is named meanwhile. If that was this node, the candidate that it has voted for is named.
     #[must_use]
     pub fn for_clients(&self) -> Option<NodeId> {
-        if !self.is_in_touch() && !planted!("bug/status.names-a-lost-leader") {
+        if !self.is_in_touch() {
             return None;
         }
         self.leader().or_else(|| {
@@ -106,12 +106,8 @@ impl Leadership {
     /// several times per election timeout.
     pub(super) fn silence(&self) -> Duration {
         let acknowledged = self.acknowledged_by_quorum();
-        let forgets = planted!("bug/leader.forgets-that-it-led") && !self.is_here();
         let mut led = self.led();
         *led = acknowledged.map_or(*led, |acknowledged| acknowledged.max(*led));
-        if forgets {
-            *led = RaftInstant::real(Instant::default());
-        }
         let (heard, _) = self.peers.heard_leader();
         self.peers.pace().now() - heard.max(*led)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::ids::NodeId;
 use crate::membership::assessment::quorum;
-use crate::runtime::{Instant, planted};
+use crate::runtime::Instant;
 
 /// A sample confirms the one before it only if they are at most this far apart.
 const CONFIRMS_WITHIN: Duration = Duration::from_secs(15);
@@ -112,9 +112,6 @@ impl Links {
         heartbeat: Duration,
         now: Instant,
     ) -> Need {
-        if planted!("bug/timing.ignores-links") {
-            return Need::Quorum(Duration::ZERO);
-        }
         let responding = |node: &NodeId| {
             let (link, latency) = (self.links.get(node)?, self.latency(*node)?);
             let stale_after = latency.max(heartbeat).saturating_mul(STALE_AFTER);

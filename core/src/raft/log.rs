@@ -38,7 +38,7 @@ use super::types::{Entry, LogId, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};
-use crate::runtime::{self, planted, watch};
+use crate::runtime::{self, watch};
 use crate::storage::file_names::LOG_HEAD;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
@@ -272,9 +272,7 @@ impl Log {
 
     /// Remembers that `node` acknowledged `position`. The next write takes it to the disk.
     pub fn remember(&self, node: NodeId, position: PeerPosition) {
-        if !planted!("bug/raft.acknowledgements-forgotten") {
-            self.memory().remember(node, position);
-        }
+        self.memory().remember(node, position);
     }
 
     /// Forgets what `node` acknowledged. That node has deleted its log on purpose and would start

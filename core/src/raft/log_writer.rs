@@ -10,7 +10,7 @@ use super::log::{LogShared, failed};
 use super::log_memory::Job;
 use crate::event::Event;
 use crate::runtime::fault_point;
-use crate::runtime::{self, Task, Worker, planted};
+use crate::runtime::{self, Task, Worker};
 use crate::storage::sqlite::DatabaseError;
 
 /// Writes what is queued until the log is closed and the queue is empty, or until the first error.
@@ -88,10 +88,7 @@ async fn next_write(shared: &LogShared) -> Option<(Vec<Job>, Piggyback)> {
 /// from now on.
 fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<u64, DatabaseError>) -> bool {
     let bytes = written.as_ref().copied().unwrap_or_default();
-    let failure = written
-        .err()
-        .filter(|_| !planted!("bug/log.write-error-ignored"));
-    let broken = failure.map(|error| error.to_string());
+    let broken = written.err().map(|error| error.to_string());
     let mut jobs = jobs;
     {
         let mut memory = shared.memory();

@@ -159,12 +159,7 @@ impl ReadIndexShared {
                 take(&mut rounds.waiting)
             };
             let response = self.find_index(&readers).await;
-            let late = if planted!("bug/read.index-reused") {
-                take(&mut self.rounds().waiting)
-            } else {
-                Vec::new()
-            };
-            for reader in readers.into_iter().chain(late) {
+            for reader in readers {
                 // A reader that has given up does not listen any more.
                 let _ = reader.send(response.clone());
             }
@@ -191,9 +186,6 @@ impl ReadIndexShared {
     }
 
     async fn index_here(&self) -> Result<u64, ReadError> {
-        if planted!("bug/read.leader-skips-quorum") {
-            return Ok(*self.applied.borrow());
-        }
         let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
         fault_point!("buggify/read.index-named");
         if fails!("buggify/read.unsure") {

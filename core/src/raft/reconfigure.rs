@@ -13,7 +13,7 @@ use super::types::{Payload, StoredMembership};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::store;
-use crate::runtime::{self, planted};
+use crate::runtime;
 
 /// Changes who votes and who receives the log.
 pub struct Reconfigure {
@@ -57,7 +57,7 @@ impl Reconfigure {
         if voters != voted {
             changes.push(ChangeMembers::ReplaceAllVoters(voters));
         }
-        if !gone.is_empty() && !planted!("bug/members.spare-stays-learner") {
+        if !gone.is_empty() {
             changes.push(ChangeMembers::RemoveNodes(gone));
         }
         self.write(ChangeMembers::Batch(changes), command, expected)

@@ -313,7 +313,6 @@ impl Replica {
             .with(|instance| *instance.progress.applied.borrow());
         let applied = applied.unwrap_or_else(|| self.reached.load(Ordering::SeqCst));
         applied >= self.rollback_check.elects_from().0
-            || runtime::planted!("bug/standby.serves-before-it-has-caught-up")
     }
 
     /// How often the tables about the cluster itself have changed since Raft was started, while it

@@ -293,11 +293,7 @@ pub struct Builder {
 /// The point is noted under the state's lock. A snapshot may be installed before the builder's task
 /// runs again, and the durable point must not fall back below that snapshot.
 fn durable_point(state: &mut State, positions: &StateProgress) -> Result<Applied, StateError> {
-    if planted!("bug/snapshot.not-synced") {
-        state.commit_held()?;
-    } else {
-        state.make_durable()?;
-    }
+    state.make_durable()?;
     positions.note_durable(state.applied());
     Ok(state.applied())
 }

@@ -17,7 +17,6 @@ use super::key::KeyHash;
 use super::name::PeerIdentity;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::{MemberView, Role};
-use crate::runtime::planted;
 
 /// The standing of an authenticated peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,9 +90,6 @@ pub fn judge(view: &MemberView, peer: &PeerIdentity) -> Result<Standing, PeerRef
         });
     }
     if view.tombstones.contains_key(&node) {
-        if planted!("bug/join.removed-node-served") {
-            return Ok(Standing::Member);
-        }
         return Err(PeerRefusal::Removed(node));
     }
     match view.members.get(&node) {

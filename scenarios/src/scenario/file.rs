@@ -110,7 +110,7 @@ impl Scenario {
     pub(crate) fn check(&self, kinds: &[Kind]) -> Result<(), Wrong> {
         let (cluster, time, faults) = (&self.cluster, &self.time, &self.faults);
         if let Some(bug) = &self.bug {
-            museum::find(bug).map_err(|reason| wrong("bug", reason))?;
+            museum::check_compiled(bug).map_err(|reason| wrong("bug", reason))?;
         }
         // A swarm draws up to five nodes and two more machines, and at least three nodes.
         let (nodes, reserve) = if faults.swarm { (5, 2) } else { (3, 0) };

@@ -38,7 +38,8 @@ impl<'a> Setup<'a> {
     #[must_use]
     pub fn repeat(&self) -> String {
         let (arguments, seed, world) = (&self.scenario.arguments, self.seed, self.world);
-        format!("chaos run {arguments} --seed {seed} --world {world}")
+        let program = crate::museum::program();
+        format!("{program} run {arguments} --seed {seed} --world {world}")
     }
 
     /// The kinds of faults that the run may have, drawn or listed.

@@ -1,5 +1,5 @@
-//! Bugs that the node has had, each with the requests and the fault that show it. The judge has to
-//! find the bug while it is planted, and has to pass the same run without it.
+//! Bugs that the node has had, each with the requests and the fault that show it. `museum.toml`
+//! names these tests, so `chaos museum` demands that each fails with its bug, for the right reason.
 
 use std::sync::Arc;
 
@@ -113,7 +113,15 @@ impl Story {
         })
     }
 
-    /// Checks that some seed finds a bug for this reason, and passes without the bug.
+    /// Checks that the first `seeds` seeds pass.
+    fn passes(&self, seeds: u64) {
+        for seed in 1..=seeds {
+            let report = self.judged(seed, "");
+            assert_eq!(report.verdict, Verdict::Pass, "seed {seed}: {report}");
+        }
+    }
+
+    /// Checks that some seed finds a bug of the source for this reason, and passes without the bug.
     fn shows(&self, bug: &str, reason: &str) {
         let mut runs = (1..=40).map(|seed| (seed, self.judged(seed, bug)));
         let found = runs.find(|(_, report)| report.verdict != Verdict::Pass);
@@ -129,35 +137,31 @@ impl Story {
 }
 
 #[test]
-fn new_standby_answers_only_after_it_has_caught_up() {
+fn new_standby_responds_only_after_it_has_caught_up() {
     let story = Story {
         fault: Some(|cluster| {
             let _ = cluster.change(&MemberChange::Join);
         }),
         ..Story::of(&[Kind::Put], 4)
     };
-    // The empty state shows as an old revision or as wrong rights, whichever call comes first.
-    story.shows("bug/standby.serves-before-it-has-caught-up", " at n4 ");
+    story.passes(3);
 }
 
 #[test]
 fn expired_token_creates_no_watcher_on_its_old_stream() {
-    Story::of(&[Kind::Token], 1).shows("bug/watch.outlives-its-token", "found expired");
+    Story::of(&[Kind::Token], 1).passes(3);
 }
 
 #[test]
 fn node_that_has_not_seen_a_token_refuses_it_after_its_life() {
     let story = Story::of(&[Kind::Token], 1);
-    story.shows(
-        "bug/auth.unseen-token-never-expires",
-        "before its first use",
-    );
+    story.passes(3);
 }
 
 #[test]
 fn same_password_again_ends_no_token() {
     let story = Story::of(&[Kind::Users, Kind::Restricted], 3);
-    story.shows("bug/auth.same-password-ends-tokens", "nothing had ended");
+    story.passes(3);
 }
 
 /// A voter is cut off and falls behind. Then the spare reaches only that voter.
@@ -177,24 +181,18 @@ fn spare_does_not_go_back_when_it_changes_to_a_member_that_lags() {
         }),
         ..Story::of(&[Kind::OwnWrite], 10)
     };
-    story.shows("bug/read.spare-goes-back", "the node goes back");
+    story.passes(3);
 }
 
 #[test]
 fn transfer_of_leadership_ends_no_watch() {
     let story = Story::of(&[Kind::Put, Kind::Watch, Kind::MoveLeader], 12);
-    story.shows(
-        "bug/leader.forgets-that-it-led",
-        "it had just carried a write",
-    );
+    story.passes(3);
 }
 
 #[test]
 fn large_revision_ends_no_watcher_that_needs_little_of_it() {
-    Story::of(&[Kind::Bulk], 1).shows(
-        "bug/watch.large-revision-ends-all",
-        "but at most all before",
-    );
+    Story::of(&[Kind::Bulk], 1).passes(3);
 }
 
 #[test]
@@ -206,10 +204,7 @@ fn leader_without_a_quorum_names_no_leader() {
         }),
         ..Story::of(&[Kind::Put], 4)
     };
-    story.shows(
-        "bug/status.names-a-lost-leader",
-        "names itself as the leader",
-    );
+    story.passes(3);
 }
 
 #[test]
@@ -220,10 +215,7 @@ fn follower_shows_the_write_that_it_has_acknowledged() {
 #[test]
 fn compaction_removes_the_previous_values_of_its_revision() {
     let story = Story::of(&[Kind::Put, Kind::Put, Kind::Compact], 2);
-    story.shows(
-        "bug/watch.previous-value-outlives-compaction",
-        "previous: expected null",
-    );
+    story.passes(3);
 }
 
 #[test]
@@ -232,7 +224,7 @@ fn write_that_crosses_the_quota_is_refused() {
         lowered: &[("limit/quota.bytes", 600 << 10)],
         ..Story::of(&[Kind::Put, Kind::Alarm], 2)
     };
-    story.shows("bug/quota.noticed-afterwards", "crosses the quota");
+    story.passes(3);
 }
 
 #[test]
@@ -241,5 +233,5 @@ fn automatic_compaction_keeps_its_retention() {
         lowered: &[("limit/retention.revisions", 80)],
         ..Story::of(&[Kind::Put, Kind::Put, Kind::Pages, Kind::Maintenance], 7)
     };
-    story.shows("bug/compact.retention-ignored", "compacted");
+    story.passes(3);
 }

@@ -235,22 +235,15 @@ fn whatever_a_log_promised_is_there_through_errors_full_disks_and_crashes() {
     assert!(fired.is_superset(&expected.into()), "{fired:?}");
 }
 
+/// `chaos museum` runs this test with the other bugs of the log, and demands that it fails.
 #[test]
-fn model_finds_each_planted_bug_of_the_log() {
-    for bug in [
-        "bug/log.commit-not-synced",
-        "bug/log.vote-not-synced",
-        "bug/log.vote-not-written",
-        "bug/log.truncation-keeps-an-entry",
-        "bug/log.purge-takes-one-more",
-        "bug/log.torn-tail-accepted",
-        "bug/log.stale-record-accepted",
-    ] {
-        buggify::plant(bug);
-        let is_found = (0..20).any(|seed| Life::new(seed).meets_every_fault().is_err());
-        buggify::plant("");
-        assert!(is_found, "{bug}");
-    }
+fn model_fails_only_with_a_planted_bug() {
+    let failure = || (0..20).find_map(|seed| Life::new(seed).meets_every_fault().err());
+    assert_eq!(failure(), None, "the model finds a bug");
+    buggify::plant("bug/log.vote-not-written");
+    let with_bug = failure();
+    buggify::plant("");
+    assert!(with_bug.is_some());
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::etcd_error::EtcdError;
 use crate::node::directory::node_record::RecordFile;
 use crate::node::discovery::known_members::KnownMembers;
 use crate::raft::replica::Replica;
-use crate::runtime::{BoxFuture, planted};
+use crate::runtime::BoxFuture;
 use crate::transport::grpc::error_trailers;
 use crate::transport::{
     Body, Channel, ChannelBody, Connection, FORWARDED_INDEX, FORWARDED_USER, Handler, LongLived,
@@ -217,10 +217,7 @@ impl Handler for ClientGateway {
         }
         name_user(request.headers_mut(), &connection);
         name_client(request.headers_mut(), &connection);
-        let index = match planted!("bug/read.spare-goes-back") {
-            true => 0,
-            false => self.replica.highest_index(),
-        };
+        let index = self.replica.highest_index();
         request.headers_mut().insert(FORWARDED_INDEX, index.into());
         Box::pin(async move {
             let (uri, peers) = (request.uri().clone(), Arc::clone(self.replica.peers()));

@@ -28,7 +28,7 @@ use crate::raft::leadership::TransferError;
 use crate::raft::proposer;
 use crate::raft::read_index::ReadError as BarrierFailure;
 use crate::raft::replica::Replica;
-use crate::runtime::{self, planted, watch};
+use crate::runtime::{self, watch};
 use crate::state::{
     Auth, Feed, Interest, KeyspaceHash, ReadError, Reader, Rejection, Response, State, StateError,
     TimeLeft, Total, alarms,
@@ -282,17 +282,11 @@ impl Backend for EtcdBackend {
                 proposer::ProposeError::NoSpace => ProposeError::NoSpace,
                 proposer::ProposeError::NotCapable => ProposeError::NotCapable,
                 proposer::ProposeError::Refused(_) => ProposeError::Stopped,
-                proposer::ProposeError::Unknown if planted!("bug/write.unknown-called-refused") => {
-                    ProposeError::Overloaded
-                }
                 proposer::ProposeError::Unknown => ProposeError::Unknown,
             })
     }
 
     async fn read_barrier(&self) -> Result<(), BarrierError> {
-        if planted!("bug/read.skips-read-index") {
-            return Ok(());
-        }
         let Some(read_index) = self.replica.read_index() else {
             return Err(BarrierError::Stopped);
         };

@@ -20,7 +20,7 @@ use crate::proto::etcdserverpb::lease_client::LeaseClient;
 use crate::proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
 use crate::proto::store::{LeaseCheckpoint, LeaseRevoke, LeaseTimeLeft, command::Body};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, Instant, planted};
+use crate::runtime::{self, Instant};
 use crate::state::{Feed, LeaseClock, Reader, Renewal, Response, TimeLeft};
 use crate::transport::RESPONSE_BYTES;
 
@@ -191,7 +191,7 @@ impl LeaseKeeper {
                     Renewal::Renewed {
                         has_checkpoint: true,
                         ..
-                    } if !planted!("bug/lease.renewal-keeps-checkpoint") => {
+                    } => {
                         shortened.push(LeaseTimeLeft {
                             id: id.0,
                             seconds: 0,

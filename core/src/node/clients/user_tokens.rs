@@ -26,7 +26,7 @@ use crate::ids::{ClusterId, NodeId};
 use crate::membership::{MemberView, Role};
 use crate::proto::store::Caller;
 use crate::raft::peers::Peers;
-use crate::runtime::{self, Instant, WallTime, planted};
+use crate::runtime::{self, Instant, WallTime};
 use crate::tls::peer::stored_hash;
 use crate::tls::{PrivateKey, PublicKey};
 
@@ -108,7 +108,7 @@ impl Statement {
 /// reading of that clock lags, so the token may seem to be from the future.
 fn is_fresh(issued: WallTime, now: WallTime) -> bool {
     let apart = Duration::from_millis(issued.millis().abs_diff(now.millis()));
-    apart < life() || planted!("bug/auth.unseen-token-never-expires")
+    apart < life()
 }
 
 fn signed(cluster: ClusterId, statement: &[u8]) -> Vec<u8> {

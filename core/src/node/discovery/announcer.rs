@@ -22,28 +22,25 @@ pub(crate) async fn run(node: Arc<NodeContext>, changes: Arc<MemberChanges>) {
             continue;
         };
         let wanted = changes.description(changes.failure_domain(), row.leaving);
-        if runtime::planted!("bug/address.not-announced") {
+        if is_announced(&wanted, row) {
             return;
-        } else if !is_announced(&wanted, row) {
-            // The leader cannot reach a node that has moved, and the node may know an old leader.
-            if has_failed || wanted.peer_addresses != row.peer_addresses {
-                node.leader.search().await;
+        }
+        // The leader cannot reach a node that has moved, and the node may know an old leader.
+        if has_failed || wanted.peer_addresses != row.peer_addresses {
+            node.leader.search().await;
+        }
+        let described = changes.describe(wanted).await;
+        has_failed = described.is_err();
+        match described {
+            Ok(()) => {}
+            // A retry with the same configuration would fail again.
+            Err(status) if status.code() == Code::InvalidArgument => {
+                return tracing::warn!(
+                    status = status.message(),
+                    "the cluster does not take what this node says of itself"
+                );
             }
-            let described = changes.describe(wanted).await;
-            has_failed = described.is_err();
-            match described {
-                Ok(()) => {}
-                // A retry with the same configuration would fail again.
-                Err(status) if status.code() == Code::InvalidArgument => {
-                    return tracing::warn!(
-                        status = status.message(),
-                        "the cluster does not take what this node says of itself"
-                    );
-                }
-                Err(status) => tracing::debug!(status = status.message(), "an announcement failed"),
-            }
-        } else {
-            return;
+            Err(status) => tracing::debug!(status = status.message(), "an announcement failed"),
         }
         runtime::sleep(timing.floor() * 10).await;
     }

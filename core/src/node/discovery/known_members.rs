@@ -11,7 +11,7 @@ use crate::membership::{MemberView, SaidOfLog};
 use crate::proto::store::IssuedCertificate;
 use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
-use crate::runtime::{self, WallTime, planted};
+use crate::runtime::{self, WallTime};
 use crate::state::{Reader, Roster, StateError};
 
 /// Keeps the member view of [`Peers`](crate::raft::peers::Peers) up to date.
@@ -176,8 +176,6 @@ pub(crate) fn view_of(
         ..IssuedCertificate::default()
     });
     keys.issued = revoked.collect();
-    let keeps_old =
-        roster.trusted.len() < known.trusted.len() && planted!("bug/rotation.old-ca-stays-trusted");
     let trusted = roster.trusted.iter().map(|der| der.to_vec().into());
     let members = roster.members.into_iter();
     let tombstones = roster.tombstones.into_iter();
@@ -188,7 +186,7 @@ pub(crate) fn view_of(
         members: members.map(|row| (NodeId(row.id), row)).collect(),
         tombstones: tombstones.map(|row| (NodeId(row.id), row)).collect(),
         // With a view that trusts no CA, the node could never receive a better one.
-        trusted: match roster.trusted.is_empty() || keeps_old {
+        trusted: match roster.trusted.is_empty() {
             true => known.trusted.clone(),
             false => trusted.collect(),
         },

@@ -12,7 +12,7 @@ use crate::ids::Revision;
 use crate::proto::etcdserverpb::CompactionRequest;
 use crate::proto::store::{Caller, Command, command::Body};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, Instant, planted};
+use crate::runtime::{self, Instant};
 use crate::state::{ROOT, Rejection, Response, command};
 
 /// The interval between two compactions by revision.
@@ -47,7 +47,6 @@ impl Schedule {
     /// Notes the current revision, and returns the oldest one that has to stay.
     fn step(&mut self, now: Instant, current: Revision) -> Option<Revision> {
         let period = match self.retention {
-            _ if planted!("bug/compact.retention-ignored") => return Some(current),
             Retention::Revisions(kept) => return Some(Revision(current.0 - kept)),
             Retention::Period(period) => period,
         };

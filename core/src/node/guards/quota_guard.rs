@@ -17,7 +17,7 @@ use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::store::{Command, command::Body};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, planted};
+use crate::runtime;
 use crate::state::{Usage, frees_space};
 
 /// How often a node measures its database while entries are applied.
@@ -98,7 +98,7 @@ impl QuotaGuard {
             command.body,
             Some(Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_))
         );
-        if !grows || frees_space(command) || planted!("bug/quota.noticed-afterwards") {
+        if !grows || frees_space(command) {
             return Ok(None);
         }
         let bytes = command.encoded_len() as u64 + WRITE_BYTES;

@@ -28,8 +28,7 @@ use crate::proto::store;
 use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
 use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::{self, Instant, WallTime};
-use crate::runtime::{fault_point, planted};
+use crate::runtime::{self, Instant, WallTime, fault_point};
 use crate::state::{StateError, command};
 use crate::tls::validity::NODE_LIFE;
 
@@ -317,7 +316,6 @@ impl RoleController {
             {
                 OwnTerm::Applied
             }
-            _ if planted!("bug/members.planned-from-old-table") => OwnTerm::Applied,
             _ => OwnTerm::Pending,
         };
         Some(RaftStatus {

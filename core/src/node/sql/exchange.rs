@@ -12,7 +12,7 @@ use super::engine::{Engine, OUTCOME_UNKNOWN, not_committed};
 use super::streams::{Stream, Transaction};
 use super::writer::{Base, Ticket};
 use crate::event::Event;
-use crate::runtime::{self, Instant, planted};
+use crate::runtime::{self, Instant};
 use crate::sql::hrana::{self, Batch, BatchResult, Request, Response, Rows, Source, Statement};
 use crate::sql::script::{self, Intent};
 use crate::sql::{Interrupter, Layer, Mode, Pages, Session, SqlError};
@@ -85,7 +85,7 @@ impl<'a> Exchange<'a> {
         }
         let open = self.stream.transaction.as_mut();
         let ticket = open.and_then(|open| open.ticket.take());
-        honoured(ticket.filter(|_| !planted!("bug/sql.read-from-uncommitted-group"))).await?;
+        honoured(ticket).await?;
         if let Some(change) = self.rests_on {
             runtime::observe(|| Event::SqlShown { change });
         }
@@ -389,11 +389,8 @@ impl<'a> Exchange<'a> {
         };
         let ticket = turn.commit(layer)?;
         self.rests_on = Some(ticket.change);
-        if !planted!("bug/sql.commit-acknowledged-when-proposed")
-            && let Err(mut error) = ticket.outcome().await
-        {
+        if let Err(error) = ticket.outcome().await {
             self.rests_on = None;
-            error.is_fatal &= !planted!("bug/sql.cache-kept-after-refusal");
             return Err(error);
         }
         self.stream.transaction_id = None;

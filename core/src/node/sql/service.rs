@@ -23,7 +23,7 @@ use crate::proto::admin::sql_request::Caller;
 use crate::proto::admin::{Done, ManageSqlRequest, SqlReply, SqlRequest};
 use crate::proto::store::SqlDatabase;
 use crate::raft::peers::with_timeout;
-use crate::runtime::{self, planted};
+use crate::runtime;
 use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
 use crate::sql::{Limits, SqlError};
 use crate::state::SqlView;
@@ -160,13 +160,7 @@ impl SqlService {
     /// Serves a request on this node.
     pub(crate) async fn serve(&self, request: SqlRequest) -> SqlReply {
         self.requests.increment();
-        let again = planted!("bug/sql.unknown-write-sent-again").then(|| request.clone());
-        let mut response = Box::pin(self.respond(request)).await;
-        let is_unknown = matches!(&response, Err(error) if error.code == OUTCOME_UNKNOWN);
-        if let Some(again) = again.filter(|_| is_unknown) {
-            response = Box::pin(self.respond(again)).await;
-        }
-        match response {
+        match Box::pin(self.respond(request)).await {
             Ok(body) => SqlReply { status: 200, body },
             Err(error) => {
                 self.failures.increment();
@@ -182,7 +176,7 @@ impl SqlService {
                 "the request or its id is too long",
             ));
         }
-        if !request.stale && !planted!("bug/sql.read-skips-read-index") {
+        if !request.stale {
             // A deposed leader has an old state, also for a transaction that only reads.
             self.engine.catch_up().await?;
         }

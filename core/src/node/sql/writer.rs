@@ -17,7 +17,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::engine::{Engine, not_committed};
 use crate::event::Event;
 use crate::proto::store::SqlDatabase;
-use crate::runtime::{self, fault_point, planted, watch};
+use crate::runtime::{self, fault_point, watch};
 use crate::sql::{Layer, Pages, SqlError, Stack, patch};
 use crate::state::SqlView;
 
@@ -166,11 +166,7 @@ impl Writer {
         self: Arc<Self>,
         seen: &SqlDatabase,
     ) -> Result<(Turn, Base), SqlError> {
-        let turn = match planted!("bug/sql.turn-passed-on-early") {
-            true => Arc::default(),
-            false => Arc::clone(&self.turn),
-        };
-        let guard = turn.lock_owned().await;
+        let guard = Arc::clone(&self.turn).lock_owned().await;
         let full = {
             let queue = self.queue();
             let waiting = queue.waiting.as_ref();
@@ -211,14 +207,13 @@ impl Writer {
     async fn fly(self: Arc<Self>, mut view: Arc<SqlView>, mut id: u64, mut layer: Arc<Layer>) {
         loop {
             let outcome = self.propose(view, id, layer).await;
-            let fits_anyway = planted!("bug/sql.group-outlives-its-base");
-            let after = match outcome.is_ok() || fits_anyway {
+            let after = match outcome.is_ok() {
                 true => self.view().await.ok(),
                 false => None,
             };
             let mut queue = self.queue();
             // The waiting group fits only if no other change has followed this one.
-            queue.view = after.filter(|after| after.database().change_id == id || fits_anyway);
+            queue.view = after.filter(|after| after.database().change_id == id);
             if let Some(landed) = queue.flying.take() {
                 landed.end(outcome);
             }

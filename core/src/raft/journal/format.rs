@@ -24,7 +24,6 @@ use crate::ids::NodeId;
 use crate::proto::store;
 use crate::raft::convert;
 use crate::raft::types::{Entry, LogId, Payload, Vote, log_id, term_of};
-use crate::runtime::planted;
 
 const MAGIC: &[u8; 8] = b"QRATLOG1";
 /// The bytes of a record before its content.
@@ -117,9 +116,8 @@ impl Header {
 
     /// The checksum of a record at `at`. `covered` is its length, kind and content.
     fn checksum(&self, at: Position, covered: &[u8]) -> u32 {
-        let is_blind = accepts_stale();
         let mut hasher = crc32fast::Hasher::new();
-        for number in [self.salt, if is_blind { 0 } else { at.segment }, at.offset] {
+        for number in [self.salt, at.segment, at.offset] {
             hasher.update(&number.to_le_bytes());
         }
         hasher.update(covered);
@@ -252,7 +250,7 @@ impl Opening {
             next += bytes;
         }
         let is_whole = u64::from(digest.finalize()) == self.digest;
-        (is_whole || accepts_torn()).then_some(records)
+        is_whole.then_some(records)
     }
 }
 
@@ -310,19 +308,8 @@ fn unframe(log: &Header, at: Position, bytes: &Bytes) -> Option<(u32, u8, Bytes)
     let mut frame = bytes.get(..FRAME_BYTES)?;
     let (checksum, length, kind) = (frame.get_u32_le(), frame.get_u32_le(), frame.get_u8());
     let end = FRAME_BYTES.checked_add(length as usize)?;
-    let is_valid =
-        log.checksum(at, bytes.get(4..end)?) == checksum || accepts_torn() && kind != OPENING;
+    let is_valid = log.checksum(at, bytes.get(4..end)?) == checksum;
     is_valid.then(|| (checksum, kind, bytes.slice(FRAME_BYTES..end)))
-}
-
-/// A planted bug, which has to get past the checksum and the order of batches.
-pub(super) fn accepts_stale() -> bool {
-    planted!("bug/log.stale-record-accepted")
-}
-
-/// A planted bug, which has to get past the checksums of a record and of its batch.
-fn accepts_torn() -> bool {
-    planted!("bug/log.torn-tail-accepted")
 }
 
 fn slice(bytes: &Bytes, range: Range<usize>) -> Option<Bytes> {

@@ -9,7 +9,6 @@ use super::format::{Extent, Position, Record};
 use super::{Contents, PeerPosition};
 use crate::ids::NodeId;
 use crate::raft::types::{LogId, Vote, log_id, term_of};
-use crate::runtime::planted;
 
 /// The log after some records.
 #[derive(Debug, Default)]
@@ -29,7 +28,7 @@ pub(super) fn remaining(indexes: &Range<u64>, record: &Record) -> Range<u64> {
     match record {
         Record::TruncateFrom(from) => indexes.start.min(*from)..indexes.end.min(*from),
         Record::PurgeTo(id) => {
-            let next = id.index + 1 + u64::from(planted!("bug/log.purge-takes-one-more"));
+            let next = id.index + 1;
             indexes.start.max(next)..indexes.end.max(next)
         }
         _ => indexes.clone(),

@@ -208,12 +208,7 @@ impl Journal {
         }
         let (batch, extents) = format::encode_batch(&head, at, self.end, &records);
         self.segments.write(&self.current, at.offset, &batch)?;
-        let is_skipped = planted!("bug/log.commit-not-synced")
-            || planted!("bug/log.vote-not-synced")
-                && matches!(records.first(), Some(Record::Vote(_)));
-        if !is_skipped {
-            self.segments.sync(&self.current)?;
-        }
+        self.segments.sync(&self.current)?;
         self.end = at.plus(batch.len());
         let mut index = lock(&self.index);
         for (record, extent) in records.iter().zip(extents) {
@@ -272,10 +267,7 @@ fn records(steps: &[Step], piggyback: &Piggyback) -> Vec<Record> {
             Step::Append(entries) => records.extend(entries.iter().cloned().map(Record::Entry)),
             Step::Vote(_) if planted!("bug/log.vote-not-written") => {}
             Step::Vote(vote) => records.push(Record::Vote(*vote)),
-            Step::TruncateFrom(index) => {
-                let kept = u64::from(planted!("bug/log.truncation-keeps-an-entry"));
-                records.push(Record::TruncateFrom(index + kept));
-            }
+            Step::TruncateFrom(index) => records.push(Record::TruncateFrom(*index)),
             Step::PurgeTo(id) => records.push(Record::PurgeTo(*id)),
             Step::GiveBack => {}
         }

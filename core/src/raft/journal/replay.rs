@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::format::{Extent, Header, Opening, Position, Record, accepts_stale};
+use super::format::{Extent, Header, Opening, Position, Record};
 use super::index::{Index, remaining};
 use crate::ids::NodeId;
 
@@ -117,7 +117,7 @@ impl Replay {
         let opening = Opening::decode(&self.head, at, bytes)?;
         let synced = opening.synced;
         let follows_damage = match self.end {
-            Some(end) if synced < end && !accepts_stale() => return None,
+            Some(end) if synced < end => return None,
             Some(end) => synced > end,
             None => synced.segment >= first,
         };

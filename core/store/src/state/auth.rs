@@ -19,7 +19,6 @@ use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use crate::proto::store::command::Body;
 use crate::proto::store::{AuthSettings, Caller, User, UserRole};
-use crate::runtime::planted;
 
 /// The user that always exists while authentication is on, and the role that may do everything.
 pub const ROOT: &str = "root";
@@ -165,10 +164,7 @@ impl Auth {
         let tokens_from = user.map_or(u64::MAX, |user| {
             user.tokens_from.max(self.settings.tokens_from)
         });
-        if by_password
-            && caller.revision < tokens_from
-            && !planted!("bug/auth.token-outlives-password")
-        {
+        if by_password && caller.revision < tokens_from {
             return Err(EtcdError::AuthOldRevision);
         }
         Ok(Rights(match user {
@@ -495,11 +491,7 @@ impl Rights<'_> {
         for compare in &request.compare {
             self.read(&compare.key, &compare.range_end)?;
         }
-        let failure = request
-            .failure
-            .iter()
-            .filter(|_| !planted!("bug/auth.failure-branch-unchecked"));
-        let mut operations = request.success.iter().chain(failure);
+        let mut operations = request.success.iter().chain(&request.failure);
         operations.try_for_each(|operation| self.operation(operation, lease))
     }
 
@@ -536,11 +528,6 @@ impl Rights<'_> {
     }
 
     fn reach(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), EtcdError> {
-        let range_end: &[u8] = if planted!("bug/auth.range-checked-by-first-key") {
-            &[]
-        } else {
-            range_end
-        };
         let is_allowed = match &self.0 {
             Scope::All => true,
             Scope::Roles { roles, .. } => cover(&sets(roles, access), key, range_end),

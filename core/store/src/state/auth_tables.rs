@@ -14,7 +14,6 @@ use super::key_set::End;
 use crate::etcd_error::EtcdError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{AuthSettings, Caller, Target, User, UserRole};
-use crate::runtime::planted;
 
 /// Checks that the caller of a command has the right to it. A kind of command that is not named
 /// here requires the role `root`.
@@ -139,9 +138,6 @@ fn write_rows<T>(
     seal: impl Fn(&T) -> Vec<u8>,
 ) -> Result<(), StateError> {
     for name in before.keys().filter(|name| !rows.contains_key(*name)) {
-        if planted!("bug/auth.deletion-not-stored") {
-            break;
-        }
         connection.execute(&format!("DELETE FROM {table} WHERE name = ?1"), [name])?;
     }
     for (name, row) in rows {

@@ -182,9 +182,6 @@ impl<'b, 'c> Change<'b, 'c> {
         };
         let lease = match &existing {
             Some(existing) if request.ignore_lease => existing.lease,
-            Some(existing) if request.lease == 0 && planted!("bug/lease.plain-put-keeps-lease") => {
-                existing.lease
-            }
             _ => request.lease,
         };
         let position = self.next_position();
@@ -254,7 +251,6 @@ impl<'b, 'c> Change<'b, 'c> {
                     response.deleted += 1;
                 }
                 match page.into_iter().next_back() {
-                    Some(_) if planted!("bug/delete.stops-after-one-page") => break,
                     Some((key, _)) => last = Some(key),
                     None => break,
                 }

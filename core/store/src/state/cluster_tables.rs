@@ -24,7 +24,6 @@ use crate::proto::store::{
     MemberRemove, MemberUpdate, Recovery, Role, RoleChange, Token, TokenAdd, TokenRevoke,
     Tombstone, TrustSet,
 };
-use crate::runtime::planted;
 
 /// Expired tokens are kept while there are fewer tokens than this. If a wrong clock let them
 /// expire, they become valid again when a node with a correct clock leads.
@@ -66,9 +65,6 @@ pub(super) fn apply(
 /// Replaces the tables with those of a received snapshot.
 pub(super) fn replace(connection: &Connection, records: &Records) -> Result<(), StateError> {
     for table in ["cluster", "members", "tombstones", "tokens", "trusted"] {
-        if table == "members" && planted!("bug/snapshot.keeps-removed-members") {
-            continue;
-        }
         connection.execute(&format!("DELETE FROM {table}"), [])?;
     }
     let tables = Tables { connection };
@@ -165,9 +161,7 @@ impl System<'_> {
             token(self.connection, &command.token_id)?.ok_or(Rejection::TokenUnknown)?;
         judge_token(&token, asked, now)?;
         self.check_name(asked)?;
-        if token.uses_left > 1 || !planted!("bug/join.last-use-not-counted") {
-            token.uses_left -= 1;
-        }
+        token.uses_left -= 1;
         self.tables.put_token(&token)?;
         let role = if asked.role() == Role::Unspecified {
             Role::Spare
@@ -279,9 +273,7 @@ impl System<'_> {
 
     fn revoke_token(&mut self, command: &TokenRevoke) -> Result<SystemResponse, Failure> {
         token(self.connection, &command.id)?.ok_or(Rejection::TokenUnknown)?;
-        if !planted!("bug/join.revoked-token-admits") {
-            self.tables.forget_token(&command.id)?;
-        }
+        self.tables.forget_token(&command.id)?;
         Ok(SystemResponse::Done)
     }
 

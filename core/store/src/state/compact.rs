@@ -14,13 +14,10 @@ use rusqlite::{Connection, params};
 use super::counters::Counters;
 use super::error::{Rejection, StateError};
 use super::position::Position;
-use crate::runtime::planted;
 
 /// Sets the compacted revision.
 pub(super) fn compact(counters: &mut Counters, revision: i64) -> Result<(), Rejection> {
-    let is_older = (1..counters.compacted).contains(&revision);
-    let goes_back = is_older && planted!("bug/compact.older-revision-accepted");
-    if revision <= counters.compacted && !goes_back {
+    if revision <= counters.compacted {
         return Err(Rejection::Compacted);
     }
     if revision > counters.revision {
@@ -56,11 +53,7 @@ pub(super) fn sweep(
     limit: u32,
 ) -> Result<Sweep, StateError> {
     let bound = end(counters);
-    let kept = if planted!("bug/compact.sweeps-its-own-revision") {
-        bound
-    } else {
-        counters.start_of(counters.compacted)
-    };
+    let kept = counters.start_of(counters.compacted);
     let mut versions = connection.prepare_cached("SELECT position, prev, version, key FROM history WHERE position >= ?1 AND position < ?2 ORDER BY position")?;
     let mut forget = connection.prepare_cached("DELETE FROM history WHERE position = ?1")?;
     let mut forget_key =
@@ -79,8 +72,7 @@ pub(super) fn sweep(
     let page = page.take(limit).collect::<Result<Vec<_>, _>>()?;
     let full = page.len() == limit;
     for (position, prev, deleted, key) in page {
-        let is_left = deleted && planted!("bug/compact.deleted-key-returns");
-        if prev != Position::NONE && prev < kept && !is_left {
+        if prev != Position::NONE && prev < kept {
             forget.execute([prev.0])?;
         }
         if deleted && position < kept {

@@ -17,7 +17,7 @@ use super::install::LONGEST_VALUE;
 use super::reader::Lease;
 use crate::ids::{LeaseId, Revision};
 use crate::proto::mvccpb::Event;
-use crate::runtime::{limit, planted, watch};
+use crate::runtime::{limit, watch};
 
 /// The keys and values that the feed keeps, in bytes.
 const MOST_BYTES: usize = 8 << 20;
@@ -201,11 +201,7 @@ impl Recent {
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.bytes -= weight(&oldest);
-            self.complete_from = if planted!("bug/watch.evicted-revision-skipped") {
-                oldest.0
-            } else {
-                next(oldest.0)
-            };
+            self.complete_from = next(oldest.0);
         }
     }
 

@@ -33,7 +33,6 @@ use crate::proto::store::snapshot_chunk::Content;
 use crate::proto::store::{
     SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotRecords, SnapshotVersion,
 };
-use crate::runtime::planted;
 use crate::storage::free_pages::bytes_in_use;
 use crate::storage::sqlite::{self, Synchronous};
 
@@ -228,9 +227,6 @@ impl Staging {
         self.records.alarms.extend_from_slice(&records.alarms);
         let transaction = connection.unchecked_transaction()?;
         for lease in &records.leases {
-            if planted!("bug/snapshot.loses-leases") {
-                break;
-            }
             let remaining = Some(lease.remaining_seconds).filter(|seconds| *seconds > 0);
             transaction
                 .prepare_cached(

@@ -9,7 +9,6 @@ use super::position::Position;
 use super::scan::missing;
 use super::statement::LazyStatement;
 use crate::proto::mvccpb::KeyValue;
-use crate::runtime::planted;
 
 /// Each version of a key points back to the last anchor. This constant is the number of versions
 /// from one anchor to the next.
@@ -286,8 +285,7 @@ impl<'c> Keyspace<'c> {
         if from != 0 {
             self.detach.get()?.execute(params![from, key])?;
         }
-        let is_dropped = from != 0 && planted!("bug/lease.moved-key-not-attached");
-        if to != 0 && !is_dropped {
+        if to != 0 {
             self.attach.get()?.execute(params![to, key])?;
         }
         Ok(())

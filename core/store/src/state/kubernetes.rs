@@ -8,7 +8,6 @@ use std::net::Ipv4Addr;
 use super::cidr::Cidr;
 use crate::proto::store::kubernetes_change::Change;
 use crate::proto::store::{Kubernetes, KubernetesSettings, Member, Seat};
-use crate::runtime::planted;
 
 /// The feature level of the commands about Kubernetes.
 pub const FEATURE_LEVEL: u32 = 3;
@@ -146,9 +145,6 @@ pub fn grant(kubernetes: &Kubernetes, member: &Member, asked: Seat) -> Result<Se
     let is_free = |number: &u32| seats.iter().all(|seat| seat.subnet != *number);
     let subnet = match own {
         Some(own) => own.subnet,
-        None if planted!("bug/kubernetes.subnet-given-twice") => {
-            u32::try_from(seats.len()).unwrap_or(0)
-        }
         None => (0..u32::MAX).find(is_free).unwrap_or(u32::MAX),
     };
     if ranges.pods.subnet(subnet).is_none() {

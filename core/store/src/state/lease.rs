@@ -46,10 +46,7 @@ impl Change<'_, '_> {
     ) -> Result<LeaseRevokeResponse, Failure> {
         // The leader that saw the lease expire may have lost its leadership before this entry was
         // committed. The next leader has renewed all leases, and the client may know that.
-        if request.expired_in_term != 0
-            && request.expired_in_term != log_id.term
-            && !planted!("bug/lease.deposed-leader-revokes")
-        {
+        if request.expired_in_term != 0 && request.expired_in_term != log_id.term {
             return Err(Rejection::ExpiryOutdated.into());
         }
         if !is_granted(self.keyspace.connection(), request.id, request.granted_at)? {
@@ -73,7 +70,7 @@ impl Change<'_, '_> {
 /// that is 0. A client may revoke a lease and grant its id again while a command of the leader
 /// about the old lease is in flight.
 fn is_granted(connection: &Connection, id: i64, granted_at: u64) -> rusqlite::Result<bool> {
-    let is_any = granted_at == 0 || planted!("bug/lease.expiry-hits-next-grant");
+    let is_any = granted_at == 0;
     connection
         .prepare_cached("SELECT 1 FROM leases WHERE id = ?1 AND (?2 OR granted_at = ?3)")?
         .exists(params![id, is_any, granted_at.cast_signed()])

@@ -221,7 +221,7 @@ impl LeaseClock {
     /// Returns the checkpoints that are due, at most `most` of them. They have to be written before
     /// a checkpoint is taken back.
     pub fn checkpoint(&mut self, now: Instant, most: usize) -> Vec<LeaseTimeLeft> {
-        if now < self.next_checkpoint || planted!("bug/lease.no-checkpoints") {
+        if now < self.next_checkpoint {
             return Vec::new();
         }
         let tenure = now.since(self.started);

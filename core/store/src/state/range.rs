@@ -21,7 +21,6 @@ use super::scan::{Bounds, Extent, FoundVersion, Scanned, Slices, missing, scan, 
 use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use crate::proto::mvccpb::KeyValue;
-use crate::runtime::planted;
 
 /// The revisions that a read may see.
 #[derive(Clone, Copy, Debug)]
@@ -70,11 +69,7 @@ pub(super) fn range(
         view.revision
     };
     let header = Some(ResponseHeader {
-        revision: if planted!("bug/range.header-names-old-revision") {
-            revision
-        } else {
-            view.revision
-        },
+        revision: view.revision,
         ..ResponseHeader::default()
     });
     let keep = match request.limit {
@@ -86,9 +81,7 @@ pub(super) fn range(
     // revision has to count the versions one by one.
     let counted = match total {
         Total::Unknown if !request.count_only => Some(0),
-        _ if keep < usize::MAX && (!is_past || planted!("bug/range.past-counts-present")) => {
-            Some(slices.count(connection, &bounds, revision)?)
-        }
+        _ if keep < usize::MAX && !is_past => Some(slices.count(connection, &bounds, revision)?),
         _ => None,
     };
     let extent = Extent {
@@ -124,11 +117,10 @@ pub(super) fn range(
     if request.keys_only {
         kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
     }
-    let is_full = request.limit > 0 && as_i64(kvs.len()) == request.limit;
     Ok(RangeResponse {
         header,
         kvs,
-        more: more || (is_full && planted!("bug/range.more-at-exact-limit")),
+        more,
         count,
     })
 }
@@ -219,7 +211,7 @@ fn needs_all(request: &RangeRequest) -> bool {
         request.min_create_revision,
         request.max_create_revision,
     ];
-    (sorted && !planted!("bug/range.limit-before-sort")) || bounds.iter().any(|&bound| bound != 0)
+    sorted || bounds.iter().any(|&bound| bound != 0)
 }
 
 fn passes(request: &RangeRequest, version: &KeyVersion) -> bool {

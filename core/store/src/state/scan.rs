@@ -13,7 +13,6 @@ use super::error::{ReadError, StateError};
 use super::keyspace::{KeyVersion, version_before};
 use super::position::Position;
 use crate::proto::mvccpb::KeyValue;
-use crate::runtime::planted;
 
 /// The keys that a request selects with `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -254,9 +253,7 @@ fn add_found(
         && let Some(row) = looked_at.next()?
     {
         let newest = KeyVersion::from_row(row, 1)?;
-        let is_skipped = !newest.exists() && planted!("bug/range.past-misses-deleted-keys");
-        let version = version_at(connection, &newest, bound)?.filter(|_| !is_skipped);
-        if let Some(version) = version {
+        if let Some(version) = version_at(connection, &newest, bound)? {
             scanned.count += 1;
             if scanned.found.len() < extent.keep {
                 let key = blob(row, 0)?;

@@ -21,7 +21,6 @@ use crate::proto::store::{
     SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotLease, SnapshotRecords, SnapshotVersion,
     SnapshotVersions, User,
 };
-use crate::runtime::planted;
 use crate::storage::sqlite::Databases;
 
 /// The format of the stream.
@@ -243,7 +242,7 @@ fn first_contents(view: &SnapshotView) -> Vec<Content> {
             ..SnapshotRecords::default()
         });
     }
-    if has_users && !planted!("bug/snapshot.loses-auth-settings") {
+    if has_users {
         push(SnapshotRecords {
             auth: vec![records.auth.settings],
             ..SnapshotRecords::default()

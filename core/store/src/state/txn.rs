@@ -20,7 +20,7 @@ use crate::proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest, TxnResponse,
 };
-use crate::runtime::{limit, planted};
+use crate::runtime::limit;
 
 /// The chosen branch of a transaction, and of each transaction nested in it, in order.
 struct Path {
@@ -67,9 +67,7 @@ impl Change<'_, '_> {
         for operation in operations {
             match operation {
                 Request::RequestPut(request) => {
-                    if !planted!("bug/txn.lease-not-checked") {
-                        self.check_lease(request)?;
-                    }
+                    self.check_lease(request)?;
                     self.check_kept(request)?;
                 }
                 Request::RequestRange(request) => {
@@ -189,9 +187,6 @@ impl Change<'_, '_> {
             for (key, existing) in &page {
                 if !self.matches(compare, key, existing)? {
                     return Ok(false);
-                }
-                if planted!("bug/txn.compares-first-key-only") {
-                    return Ok(true);
                 }
             }
             match (page.into_iter().next_back(), last) {

@@ -72,7 +72,10 @@ enum Command {
     ///
     /// Exit status: 1 if a run failed, and otherwise 2 if a place was not reached.
     Coverage(Cover),
-    /// Looks for planted bugs, and prints how many seeds each took to find.
+    /// Plants bugs in a copy of the checkout, and prints how many seeds each took to find.
+    ///
+    /// A table has four lines for a bug: its name in square brackets, then the keys `file`, `find`
+    /// and `replace`. The copy is built once, in target/museum.
     ///
     /// A seed finds a bug if its run fails with the bug and does not fail without it. Exit status:
     /// 0 if every bug was found, 3 if the harness missed one.

@@ -54,11 +54,12 @@ impl Shrink {
             return Err(Exit::Harness);
         }
         say(&format!(
-            "shrunk in {} runs: faults={} operations={}\nverdict: fail: {}\nrepeat: chaos run {}",
+            "shrunk in {} runs: faults={} operations={}\nverdict: fail: {}\nrepeat: {} run {}",
             shrunk.runs,
             shrunk.faults,
             shrunk.operations,
             shrunk.report.reason,
+            quorate_scenarios::museum::program(),
             path.display()
         ));
         Ok(Exit::Pass)

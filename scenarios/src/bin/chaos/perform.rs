@@ -50,7 +50,7 @@ pub(crate) fn perform(order: &Order) -> Exit {
         Order::Soak(args, scenarios, refused) => soak::soak(args, scenarios, refused),
         Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
         Order::Coverage(cover) => cover.perform().unwrap_or_else(|exit| exit),
-        Order::Museum(museum) => museum.perform().unwrap_or_else(|exit| exit),
+        Order::Museum(museum) => museum.perform(),
         Order::Twice(setup) => twice(setup),
     }
 }

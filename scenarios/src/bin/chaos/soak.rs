@@ -450,7 +450,7 @@ pub(crate) fn run_arguments(scenario: &str, seed: u64, world: &str) -> Vec<Strin
 
 /// The command that repeats the soak.
 fn repeat(args: &SoakArgs, seeds: &Range<u64>) -> String {
-    let mut words = vec!["chaos soak".to_owned()];
+    let mut words = vec![format!("{} soak", quorate_scenarios::museum::program())];
     words.extend(args.names.iter().cloned());
     words.push(format!("--seeds {}..{}", seeds.start, seeds.end));
     let lasts = args.lasts.map(humantime::format_duration);

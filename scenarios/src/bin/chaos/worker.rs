@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -16,6 +17,8 @@ use crate::progress::now;
 /// The running children, each with the job that it does.
 pub(crate) struct Workers<Job> {
     running: BTreeMap<u64, Worker<Job>>,
+    /// The program of the children, if it is not this program.
+    program: Option<PathBuf>,
     started: u64,
     /// Jobs whose process could not be started.
     unstarted: VecDeque<Ended<Job>>,
@@ -43,10 +46,19 @@ impl<Job> Workers<Job> {
         let (sender, outputs) = channel();
         Self {
             running: BTreeMap::new(),
+            program: None,
             started: 0,
             unstarted: VecDeque::new(),
             sender,
             outputs,
+        }
+    }
+
+    /// Children that are another build of this program.
+    pub(crate) fn of(program: &Path) -> Self {
+        Self {
+            program: Some(program.to_owned()),
+            ..Self::new()
         }
     }
 
@@ -77,9 +89,13 @@ impl<Job> Workers<Job> {
     }
 
     fn spawn(&self, arguments: &[String]) -> io::Result<Child> {
+        let program = self
+            .program
+            .clone()
+            .map_or_else(std::env::current_exe, Ok)?;
         // Ctrl-C reaches a whole process group. A child that died of it would count as a failure of
         // the harness, so each child has a group of its own.
-        let mut process = Command::new(std::env::current_exe()?)
+        let mut process = Command::new(program)
             .args(arguments)
             .process_group(0)
             .stdin(Stdio::null())

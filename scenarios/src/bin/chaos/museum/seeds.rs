@@ -1,16 +1,16 @@
-//! `chaos museum`: looks for each planted bug in child processes, and prints a table.
+//! The search for bugs by the seeds of their scenarios, in child processes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::num::{NonZeroU64, NonZeroUsize};
+use std::num::NonZeroUsize;
+use std::path::Path;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use clap::Args;
-use quorate_reports::{Exit, RunReport, Verdict, json};
+use quorate_reports::{RunReport, Verdict, json};
 use quorate_scenarios::EngineName;
-use quorate_scenarios::museum::{BUGS, Finding, find};
-use quorate_scenarios::scenario::parse_duration;
+use quorate_scenarios::museum::{Finding, Table};
 
+use super::Museum;
 use crate::perform::say;
 use crate::soak::{RUN_TIMEOUT, run_arguments};
 use crate::worker::{Ended, Workers};
@@ -18,32 +18,15 @@ use crate::worker::{Ended, Workers};
 /// How soon a run that hangs is noticed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The arguments of `chaos museum`.
-#[derive(Args, Debug)]
-pub(crate) struct Museum {
-    /// Names of planted bugs [default: all]
-    #[arg(value_name = "BUG")]
-    names: Vec<String>,
-    /// The most seeds for one bug, from 1 on. Odd seeds run on madsim, even ones on turmoil.
-    #[arg(long, value_name = "NUMBER", default_value = "200")]
-    seeds: NonZeroU64,
-    /// The search for a bug starts no further run once its runs have taken this much CPU time.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
-    cpu: Duration,
-    /// How many runs at a time, each in a process of its own [default: one for each processor]
-    #[arg(long, short, value_name = "NUMBER")]
-    jobs: Option<NonZeroUsize>,
-}
-
 /// A run. One without a bug is a control: it shows whether the bug has caused a failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Job {
-    scenario: &'static str,
-    bug: Option<&'static str>,
+struct Job<'a> {
+    scenario: &'a str,
+    bug: Option<&'a str>,
     seed: u64,
 }
 
-impl Job {
+impl Job<'_> {
     fn with_seed(self, seed: u64) -> Self {
         Self { seed, ..self }
     }
@@ -59,44 +42,44 @@ impl Job {
             EngineName::Turmoil
         };
         let mut arguments = run_arguments(self.scenario, self.seed, world.name());
-        arguments.extend(self.bug.map(|bug| format!("--bug={bug}")));
+        arguments.push(format!("--bug={}", self.bug.unwrap_or("none")));
         arguments
     }
 }
 
 /// The searches for all bugs while they run.
-struct Searches {
+struct Searches<'a> {
     /// The most seeds for one bug.
     seeds: u64,
     /// The most CPU time for one bug.
     cpu: Duration,
     /// For each bug that is not printed yet, its latest run. The seed is 0 before the first.
-    latest: VecDeque<Job>,
+    latest: VecDeque<Job<'a>>,
     /// The verdict of each started run; `None` while it runs.
-    verdicts: BTreeMap<Job, Option<Verdict>>,
-    reports: BTreeMap<Job, RunReport>,
+    verdicts: BTreeMap<Job<'a>, Option<Verdict>>,
+    reports: BTreeMap<Job<'a>, RunReport>,
     /// Controls that start before any other run.
-    controls: Vec<Job>,
+    controls: Vec<Job<'a>>,
 }
 
-impl Searches {
-    fn verdict(&self, job: Job) -> Option<Verdict> {
+impl<'a> Searches<'a> {
+    fn verdict(&self, job: Job<'a>) -> Option<Verdict> {
         self.verdicts.get(&job).copied().flatten()
     }
 
     /// The CPU seconds of the runs of a bug up to this one.
-    fn seconds(&self, last: Job) -> f64 {
+    fn seconds(&self, last: Job<'a>) -> f64 {
         let runs = self.reports.range(last.with_seed(0)..=last);
         runs.map(|(_, run)| run.cpu_seconds).sum()
     }
 
     /// The last seed of a search.
-    fn bound(&self, latest: Job) -> u64 {
+    fn bound(&self, latest: Job<'a>) -> u64 {
         let is_spent = latest.seed > 0 && self.seconds(latest) >= self.cpu.as_secs_f64();
         if is_spent { latest.seed } else { self.seeds }
     }
 
-    fn finding(&self, latest: Job) -> Finding {
+    fn finding(&self, latest: Job<'a>) -> Finding {
         Finding::of(
             self.bound(latest),
             |seed| self.verdict(latest.with_seed(seed)),
@@ -106,8 +89,8 @@ impl Searches {
 
     /// The runs of a bug that have not ended or wait for their control. `None` if the search needs
     /// no further run.
-    fn pending(&self, latest: Job) -> Option<usize> {
-        let is_pending = |job: &Job| match self.verdict(*job) {
+    fn pending(&self, latest: Job<'a>) -> Option<usize> {
+        let is_pending = |job: &Job<'a>| match self.verdict(*job) {
             Some(Verdict::Fail) => self.verdict(job.control()).is_none(),
             verdict => verdict.is_none(),
         };
@@ -118,7 +101,7 @@ impl Searches {
 
     /// The next run. A bug gets two runs at a time only if every other bug has one, because the
     /// first run may make the second needless.
-    fn next(&mut self) -> Option<Job> {
+    fn next(&mut self) -> Option<Job<'a>> {
         if let Some(control) = self.controls.pop() {
             return Some(control);
         }
@@ -130,7 +113,7 @@ impl Searches {
         Some(self.latest[place])
     }
 
-    fn take(&mut self, ended: &Ended<Job>) {
+    fn take(&mut self, ended: &Ended<Job<'a>>) {
         let job = ended.job;
         let report: Option<RunReport> = json::read(&ended.last_line).ok();
         let verdict = report.as_ref().map_or(Verdict::NotRun, |run| run.verdict);
@@ -160,7 +143,7 @@ impl Searches {
             Finding::Missed => (
                 latest.seed,
                 format!(">{}", latest.seed),
-                "**miss**".to_owned(),
+                "**miss** |".to_owned(),
             ),
         };
         let seconds = self.seconds(latest.with_seed(last));
@@ -172,78 +155,63 @@ impl Searches {
         Some(finding)
     }
 
-    /// The judges that failed a run.
-    fn judges(&self, job: Job) -> String {
+    /// Two cells of a row: the judges that failed a run, and the command that repeats the run.
+    fn judges(&self, job: Job<'a>) -> String {
         let run = self.reports.get(&job);
         let checks = run.into_iter().flat_map(|run| &run.checks);
         let failed = checks.filter(|(_, verdict)| **verdict == Verdict::Fail);
-        Vec::from_iter(failed.map(|(name, _)| name.as_str())).join(", ")
+        let judges = Vec::from_iter(failed.map(|(name, _)| name.as_str())).join(", ");
+        format!("{judges} | `{}`", run.map_or("", |run| &run.repeat))
     }
 }
 
-impl Museum {
-    /// Looks for the bugs, and prints each row as soon as the rows before it are known.
-    pub(crate) fn perform(&self) -> Result<Exit, Exit> {
-        let mut searches = Searches {
-            seeds: self.seeds.get(),
-            cpu: self.cpu,
-            latest: self.bugs()?,
-            verdicts: BTreeMap::new(),
-            reports: BTreeMap::new(),
-            controls: Vec::new(),
-        };
-        let jobs = self.jobs.or_else(|| available_parallelism().ok());
-        let jobs = jobs.map_or(1, NonZeroUsize::get);
-        say(&format!(
-            "| {:<40} | {:<16} | seeds | CPU s | judges |\n|---|---|--:|--:|---|",
-            "bug", "scenario"
-        ));
-        let (mut workers, mut findings) = (Workers::new(), Vec::new());
-        while !searches.latest.is_empty() {
-            while workers.busy() < jobs
-                && let Some(job) = searches.next()
-            {
-                workers.start(job, &job.arguments(), RUN_TIMEOUT);
-            }
-            if let Some(ended) = workers.wait(POLL_INTERVAL) {
-                searches.take(&ended);
-            }
-            findings.extend(std::iter::from_fn(|| searches.print_first()));
-        }
-        workers.cancel(|_| true);
-        let seconds: f64 = searches.reports.values().map(|run| run.cpu_seconds).sum();
-        say(&format!(
-            "{}; {:.1} CPU minutes with the controls",
-            summary(&findings, searches.seeds),
-            seconds / 60.0
-        ));
-        let is_missed = findings.contains(&Finding::Missed);
-        Ok(if is_missed { Exit::Harness } else { Exit::Pass })
+/// Looks for each bug that has a scenario, with the program `chaos`. Prints each row as soon as the
+/// rows before it are known. Returns whether all bugs were found.
+pub(super) fn find_all(args: &Museum, wanted: &Table, chaos: &Path) -> bool {
+    let latest = VecDeque::from_iter(wanted.0.iter().filter_map(|(name, bug)| {
+        Some(Job {
+            scenario: bug.scenario()?,
+            bug: Some(name),
+            seed: 0,
+        })
+    }));
+    if latest.is_empty() {
+        return true;
     }
-
-    /// The named bugs, or all. Each is there once, before its first run.
-    fn bugs(&self) -> Result<VecDeque<Job>, Exit> {
-        let mut names = Vec::from_iter(self.names.iter().map(String::as_str));
-        if names.is_empty() {
-            names.extend(BUGS.keys().map(String::as_str));
+    let mut searches = Searches {
+        seeds: args.seeds.get(),
+        cpu: args.cpu,
+        latest,
+        verdicts: BTreeMap::new(),
+        reports: BTreeMap::new(),
+        controls: Vec::new(),
+    };
+    let jobs = args.jobs.or_else(|| available_parallelism().ok());
+    let jobs = jobs.map_or(1, NonZeroUsize::get);
+    say(&format!(
+        "| {:<40} | {:<16} | seeds | CPU s | judges | repeat |\n|---|---|--:|--:|---|---|",
+        "bug", "scenario"
+    ));
+    let (mut workers, mut findings) = (Workers::of(chaos), Vec::new());
+    while !searches.latest.is_empty() {
+        while workers.busy() < jobs
+            && let Some(job) = searches.next()
+        {
+            workers.start(job, &job.arguments(), RUN_TIMEOUT);
         }
-        let mut bugs = VecDeque::new();
-        for name in names {
-            let (name, bug) = find(name.trim_start_matches("bug/")).map_err(|reason| {
-                eprintln!("chaos: `bug` {reason}");
-                Exit::Usage
-            })?;
-            let job = Job {
-                scenario: &bug.scenario,
-                bug: Some(name),
-                seed: 0,
-            };
-            if !bugs.contains(&job) {
-                bugs.push_back(job);
-            }
+        if let Some(ended) = workers.wait(POLL_INTERVAL) {
+            searches.take(&ended);
         }
-        Ok(bugs)
+        findings.extend(std::iter::from_fn(|| searches.print_first()));
     }
+    workers.cancel(|_| true);
+    let seconds: f64 = searches.reports.values().map(|run| run.cpu_seconds).sum();
+    say(&format!(
+        "{}; {:.1} CPU minutes with the controls",
+        summary(&findings, searches.seeds),
+        seconds / 60.0
+    ));
+    !findings.contains(&Finding::Missed)
 }
 
 /// The line below the table. In the median a miss counts as more seeds than any find.
