@@ -4,8 +4,6 @@
 //! removes that revision meanwhile, the transaction starts again. A range that asks for an old
 //! revision itself gets the error, as everywhere.
 
-use std::cmp::Ordering;
-
 use prost::Message as _;
 use tonic::Status;
 
@@ -14,15 +12,14 @@ use super::convert::{header, read_failed};
 use super::range_stream;
 use crate::etcd_error::EtcdError;
 use crate::ids::Revision;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use crate::proto::mvccpb::KeyValue;
 use crate::runtime::fault_point;
+use crate::state::compare;
 use crate::state::{LONGEST_RESPONSE, ReadError, Rejection, Total};
 
 /// The consistency of a read.
@@ -159,7 +156,7 @@ fn compared(compare: &Compare, revision: Revision) -> RangeRequest {
         key: compare.key.clone(),
         range_end: compare.range_end.clone(),
         revision: revision.0,
-        keys_only: target(compare) != Some(CompareTarget::Value),
+        keys_only: !compare::reads_value(compare),
         // A read of one key needs no pieces, and is fastest without a limit.
         limit: if compare.range_end.is_empty() {
             0
@@ -170,8 +167,7 @@ fn compared(compare: &Compare, revision: Revision) -> RangeRequest {
     }
 }
 
-/// Whether a compare holds for every key of its range. If no key exists, it is compared with a key
-/// whose fields are zero; a compare of values then fails. The range is read in pieces, so that a
+/// Whether a compare holds for every key of its range. The range is read in pieces, so that a
 /// large one needs little memory.
 async fn holds<B: Backend>(
     backend: &B,
@@ -182,56 +178,15 @@ async fn holds<B: Backend>(
     let mut is_empty = true;
     loop {
         let response = range_stream::read_piece(backend, request.clone(), Total::Unknown).await?;
-        if !response.kvs.iter().all(|kv| satisfied(compare, kv)) {
+        if !response.kvs.iter().all(|kv| compare::holds(compare, kv)) {
             return Ok(false);
         }
         is_empty &= response.kvs.is_empty();
         match range_stream::behind(&response) {
             Some(key) if response.more => request.key = key,
-            _ if is_empty => {
-                return Ok(target(compare) != Some(CompareTarget::Value)
-                    && satisfied(compare, &KeyValue::default()));
-            }
+            _ if is_empty => return Ok(compare::holds_for_nothing(compare)),
             _ => return Ok(true),
         }
         request.limit = range_stream::next_piece(&response);
-    }
-}
-
-/// The field that a compare looks at. An unknown target code compares as equal, as in etcd.
-fn target(compare: &Compare) -> Option<CompareTarget> {
-    CompareTarget::try_from(compare.target).ok()
-}
-
-fn satisfied(compare: &Compare, kv: &KeyValue) -> bool {
-    let ordering = match target(compare) {
-        None => Ordering::Equal,
-        Some(CompareTarget::Version) => kv.version.cmp(&number(compare)),
-        Some(CompareTarget::Create) => kv.create_revision.cmp(&number(compare)),
-        Some(CompareTarget::Mod) => kv.mod_revision.cmp(&number(compare)),
-        Some(CompareTarget::Lease) => kv.lease.cmp(&number(compare)),
-        Some(CompareTarget::Value) => match &compare.target_union {
-            Some(TargetUnion::Value(wanted)) => kv.value.cmp(wanted),
-            _ => kv.value.as_ref().cmp(&[]),
-        },
-    };
-    match CompareResult::try_from(compare.result) {
-        Ok(CompareResult::Equal) => ordering == Ordering::Equal,
-        Ok(CompareResult::NotEqual) => ordering != Ordering::Equal,
-        Ok(CompareResult::Greater) => ordering == Ordering::Greater,
-        Ok(CompareResult::Less) => ordering == Ordering::Less,
-        // An unknown result code always holds, as in etcd.
-        Err(_) => true,
-    }
-}
-
-/// The number in a compare. A field for another target counts as zero.
-fn number(compare: &Compare) -> i64 {
-    match (compare.target(), &compare.target_union) {
-        (CompareTarget::Version, Some(TargetUnion::Version(number)))
-        | (CompareTarget::Create, Some(TargetUnion::CreateRevision(number)))
-        | (CompareTarget::Mod, Some(TargetUnion::ModRevision(number)))
-        | (CompareTarget::Lease, Some(TargetUnion::Lease(number))) => *number,
-        _ => 0,
     }
 }

@@ -15,7 +15,7 @@
 //! | `counters` | the counters: revision, compaction, the last applied entry |
 //! | `batch`, `statement` | entries applied in one transaction, and its prepared statements |
 //! | `command` | the envelope of a command, and what happens to an unknown one |
-//! | `change`, `txn`, `lease`, `compact`, `cluster_tables` | the commands |
+//! | `change`, `txn`, `compare`, `lease`, `compact`, `cluster_tables` | the commands |
 //! | `auth`, `auth_tables`, `key_set` | users, roles and their rights; who may give a command; sets of keys |
 //! | `kubernetes`, `cidr` | the settings, keys and seats of Kubernetes; ranges of addresses |
 //! | `keys` | the CAs, their rotation, and the certificates of clients |
@@ -57,6 +57,7 @@ mod cluster_time;
 mod collected;
 mod command;
 mod compact;
+pub mod compare;
 mod counters;
 mod digest;
 mod error;

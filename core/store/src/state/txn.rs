@@ -4,22 +4,21 @@
 //! As in etcd, all compares see the keyspace before the transaction, including those of nested
 //! transactions. Reads in a branch see the writes of earlier operations.
 
-use std::cmp::Ordering;
-
 use prost::Message as _;
 
 use super::change::{Change, Failure};
+use super::compare;
 use super::error::{ReadError, Rejection, StateError};
 use super::keyspace::KeyVersion;
 use super::range::{self, Total};
 use super::scan::{self, Bounds, Slices};
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest, TxnResponse,
 };
+use crate::proto::mvccpb::KeyValue;
 use crate::runtime::limit;
 
 /// The chosen branch of a transaction, and of each transaction nested in it, in order.
@@ -172,7 +171,7 @@ impl Change<'_, '_> {
             let existing = self.keyspace.existing(&compare.key)?;
             return match existing {
                 Some(existing) => self.matches(compare, &compare.key, &existing),
-                None => Ok(holds_for_nothing(compare)),
+                None => Ok(compare::holds_for_nothing(compare)),
             };
         }
         let bounds = Bounds::new(&compare.key, &compare.range_end);
@@ -191,7 +190,7 @@ impl Change<'_, '_> {
             }
             match (page.into_iter().next_back(), last) {
                 (Some((key, _)), _) => last = Some(key),
-                (None, None) => return Ok(holds_for_nothing(compare)),
+                (None, None) => return Ok(compare::holds_for_nothing(compare)),
                 (None, Some(_)) => return Ok(true),
             }
         }
@@ -204,57 +203,17 @@ impl Change<'_, '_> {
         key: &[u8],
         existing: &KeyVersion,
     ) -> Result<bool, StateError> {
-        let ordering = match target(compare) {
-            None => Ordering::Equal,
-            Some(CompareTarget::Version) => existing.version.cmp(&number(compare)),
-            Some(CompareTarget::Create) => existing.created.cmp(&number(compare)),
-            Some(CompareTarget::Mod) => existing.modified().cmp(&number(compare)),
-            Some(CompareTarget::Lease) => existing.lease.cmp(&number(compare)),
-            Some(CompareTarget::Value) => {
-                let value = self.keyspace.value(key, existing)?;
-                match &compare.target_union {
-                    Some(TargetUnion::Value(wanted)) => value.cmp(wanted),
-                    _ => value.as_ref().cmp(&[]),
-                }
-            }
+        let mut kv = KeyValue {
+            version: existing.version,
+            create_revision: existing.created,
+            mod_revision: existing.modified(),
+            lease: existing.lease,
+            ..KeyValue::default()
         };
-        Ok(satisfies(compare, ordering))
-    }
-}
-
-fn holds_for_nothing(compare: &Compare) -> bool {
-    match target(compare) {
-        None => satisfies(compare, Ordering::Equal),
-        Some(CompareTarget::Value) => false,
-        Some(_) => satisfies(compare, 0.cmp(&number(compare))),
-    }
-}
-
-/// The value that a compare reads. Under a target code that does not exist everything is equal, as
-/// in etcd.
-fn target(compare: &Compare) -> Option<CompareTarget> {
-    CompareTarget::try_from(compare.target).ok()
-}
-
-/// Whether the ordering fits the compare. An unknown result code is always true, as in etcd.
-fn satisfies(compare: &Compare, ordering: Ordering) -> bool {
-    match CompareResult::try_from(compare.result) {
-        Ok(CompareResult::Equal) => ordering == Ordering::Equal,
-        Ok(CompareResult::NotEqual) => ordering != Ordering::Equal,
-        Ok(CompareResult::Greater) => ordering == Ordering::Greater,
-        Ok(CompareResult::Less) => ordering == Ordering::Less,
-        Err(_) => true,
-    }
-}
-
-/// The number in a compare. A field that belongs to another target counts as zero.
-fn number(compare: &Compare) -> i64 {
-    match (compare.target(), &compare.target_union) {
-        (CompareTarget::Version, Some(TargetUnion::Version(number)))
-        | (CompareTarget::Create, Some(TargetUnion::CreateRevision(number)))
-        | (CompareTarget::Mod, Some(TargetUnion::ModRevision(number)))
-        | (CompareTarget::Lease, Some(TargetUnion::Lease(number))) => *number,
-        _ => 0,
+        if compare::reads_value(compare) {
+            kv.value = self.keyspace.value(key, existing)?;
+        }
+        Ok(compare::holds(compare, &kv))
     }
 }
 
