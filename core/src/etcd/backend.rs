@@ -82,11 +82,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Replicates a command from any node, and returns the response of the state machine.
     ///
     /// Once the command may have been proposed, it is never proposed again
-    /// ([`ProposeError::Unknown`]).
+    /// ([`WriteError::Unknown`]).
     fn propose(
         &self,
         command: Command,
-    ) -> impl Future<Output = Result<Response, ProposeError>> + Send;
+    ) -> impl Future<Output = Result<Response, WriteError>> + Send;
 
     /// Waits until this node has applied everything that was acknowledged anywhere before the call
     /// (read index).
@@ -256,7 +256,7 @@ pub struct NodeStatus {
 /// The reason why a proposal got no response from the state machine. All variants but
 /// [`Self::Unknown`] mean that the proposal never takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
+pub enum WriteError {
     /// Too many proposals are in flight.
     #[error("too much is in flight")]
     Overloaded,
@@ -278,17 +278,17 @@ pub enum ProposeError {
     Unknown,
 }
 
-impl From<ProposeError> for EtcdError {
-    fn from(error: ProposeError) -> Self {
+impl From<WriteError> for EtcdError {
+    fn from(error: WriteError) -> Self {
         match error {
-            ProposeError::Overloaded => Self::TooManyRequests,
-            ProposeError::NoLeader => Self::NoLeader,
-            ProposeError::NoSpace => Self::NoSpace,
-            ProposeError::NotCapable => Self::NotCapable,
-            ProposeError::Stopped => Self::Stopped,
+            WriteError::Overloaded => Self::TooManyRequests,
+            WriteError::NoLeader => Self::NoLeader,
+            WriteError::NoSpace => Self::NoSpace,
+            WriteError::NotCapable => Self::NotCapable,
+            WriteError::Stopped => Self::Stopped,
             // Clients read "leader changed" as "nothing happened". This text says that the outcome
             // is unknown.
-            ProposeError::Unknown => Self::TimeoutDueToConnectionLost,
+            WriteError::Unknown => Self::TimeoutDueToConnectionLost,
         }
     }
 }

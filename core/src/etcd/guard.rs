@@ -17,7 +17,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 
 use super::ApiSettings;
-use super::backend::{Backend, BarrierError, History, Identity, NodeStatus, ProposeError};
+use super::backend::{Backend, BarrierError, History, Identity, NodeStatus, WriteError};
 use super::shares::{Pools, Share, Standing};
 use crate::etcd_error::EtcdError;
 use crate::etcd_file::Export;
@@ -279,11 +279,11 @@ impl<B: Backend> Backend for Guarded<B> {
     }
 
     /// The state machine checks the rights, because they may change before the command is applied.
-    async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
+    async fn propose(&self, command: Command) -> Result<Response, WriteError> {
         let caller = self.caller.clone().unwrap_or_default();
         let turn = self.share.pools.proposals.turn(&self.share.holder);
         let turn = within(Some(PROPOSAL_WAIT), turn).await;
-        let _turn = turn.map_err(|_elapsed| ProposeError::Overloaded)?;
+        let _turn = turn.map_err(|_elapsed| WriteError::Overloaded)?;
         self.backend.propose(Command { caller, ..command }).await
     }
 

@@ -66,7 +66,7 @@ mod watchers;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use backend::{Backend, BarrierError, History, Identity, NodeStatus, ProposeError};
+pub use backend::{Backend, BarrierError, History, Identity, NodeStatus, WriteError};
 pub use endpoint::{AllowedHosts, Endpoint, not_found};
 use gateway::Gateway;
 use guard::Claim;

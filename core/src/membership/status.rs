@@ -63,12 +63,15 @@
 //! }
 //! ```
 
+mod received;
+
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use serde::Serialize;
 
+pub use self::received::{AwaitedMembers, ReceivedStatus};
 use super::assessment::{AssessedMember, Assessment, quorum};
 use super::findings::Finding;
 use super::health::Contact;

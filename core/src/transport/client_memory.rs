@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tonic::Status;
 
 use super::grpc::error_trailers;
-use super::response_budget::Pool;
+use super::response_budget::Allowance;
 use super::{Body, Connection, Handler, Holder, Request, Response, UNCOUNTED_BYTES, lock};
 use crate::runtime;
 
@@ -49,7 +49,7 @@ pub(super) struct ClientMemory {
 #[derive(Debug, Default)]
 pub(super) struct Share {
     pub(super) requests: OnceLock<Semaphore>,
-    pub(super) responses: OnceLock<Arc<Pool>>,
+    pub(super) responses: OnceLock<Arc<Allowance>>,
 }
 
 #[derive(Debug, Default)]

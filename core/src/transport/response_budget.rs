@@ -37,13 +37,13 @@ const NO_MEMORY: EtcdError = EtcdError::Timeout;
 
 /// A waiting response looks for overdue ones this often within one write deadline.
 const CHECKS_PER_DEADLINE: u32 = 4;
-/// A response gives up on a pool after this many write deadlines. A full queue takes three at most.
+/// A response gives up on an allowance after this many write deadlines. A full queue takes three at most.
 const MAX_DEADLINES: u32 = 4;
 
 /// The budget for the responses of all connections.
 #[derive(Debug)]
 pub(super) struct ResponseBudget {
-    shared: Arc<Pool>,
+    shared: Arc<Allowance>,
     client_cap: usize,
     /// Numbers the responses in the order in which they got memory.
     next_number: AtomicU64,
@@ -53,17 +53,17 @@ pub(super) struct ResponseBudget {
 
 /// Bytes for responses: the whole budget, or the share of one client.
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct Allowance {
     free: Arc<Semaphore>,
     /// The bytes that may still join the queue.
     queue: Semaphore,
     write_deadline: Duration,
     /// The responses that have memory and were not revoked, by their numbers.
-    holders: Mutex<BTreeMap<u64, Holder>>,
+    grants: Mutex<BTreeMap<u64, Grant>>,
 }
 
 #[derive(Debug)]
-struct Holder {
+struct Grant {
     bytes: u32,
     due: Instant,
     client: Arc<ClientMemory>,
@@ -72,7 +72,7 @@ struct Holder {
 impl ResponseBudget {
     pub(super) fn new(bounds: &Bounds) -> Self {
         Self {
-            shared: Pool::new(bounds.responses, bounds.write_deadline),
+            shared: Allowance::new(bounds.responses, bounds.write_deadline),
             client_cap: bounds.responses / 2,
             next_number: AtomicU64::new(0),
             sent: Counter::default(),
@@ -116,9 +116,13 @@ impl ResponseBudget {
         let bytes = u32::try_from(length.min(self.client_cap)).ok()?;
         let own = client.share.responses.get_or_init(|| {
             // A client that waits only for itself may read more slowly.
-            Pool::new(self.client_cap, self.shared.write_deadline * 2)
+            Allowance::new(self.client_cap, self.shared.write_deadline * 2)
         });
-        let free = |pool: &Pool| Arc::clone(&pool.free).try_acquire_many_owned(bytes).ok();
+        let free = |allowance: &Allowance| {
+            Arc::clone(&allowance.free)
+                .try_acquire_many_owned(bytes)
+                .ok()
+        };
         let (own_permit, permit) = match free(own).zip(free(&self.shared)) {
             Some(permits) => permits,
             None => {
@@ -128,14 +132,14 @@ impl ResponseBudget {
             }
         };
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let permits = [(own, own_permit), (&self.shared, permit)].map(|(pool, permit)| {
-            let holder = Holder {
+        let permits = [(own, own_permit), (&self.shared, permit)].map(|(allowance, permit)| {
+            let grant = Grant {
                 bytes,
-                due: runtime::now() + pool.write_deadline,
+                due: runtime::now() + allowance.write_deadline,
                 client: Arc::clone(client),
             };
-            lock(&pool.holders).insert(number, holder);
-            (Arc::clone(pool), permit)
+            lock(&allowance.grants).insert(number, grant);
+            (Arc::clone(allowance), permit)
         });
         Some(Counted {
             buffer: BytesMut::new(),
@@ -145,13 +149,13 @@ impl ResponseBudget {
     }
 }
 
-impl Pool {
+impl Allowance {
     fn new(bytes: usize, write_deadline: Duration) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(bytes)),
             queue: Semaphore::new(bytes),
             write_deadline,
-            holders: Mutex::default(),
+            grants: Mutex::default(),
         })
     }
 
@@ -170,17 +174,17 @@ impl Pool {
     /// Revokes responses that have missed their deadline, until they free the `wanted` bytes.
     fn revoke_overdue(&self, mut wanted: u32) {
         while wanted > 0
-            && let Some(holder) = self.take_overdue()
+            && let Some(grant) = self.take_overdue()
         {
-            wanted = wanted.saturating_sub(holder.bytes);
+            wanted = wanted.saturating_sub(grant.bytes);
             // The lock is free here. A response takes it when the response is dropped.
-            holder.client.revoke();
+            grant.client.revoke();
         }
     }
 
-    fn take_overdue(&self) -> Option<Holder> {
-        let mut holders = lock(&self.holders);
-        let oldest = holders.first_entry()?;
+    fn take_overdue(&self) -> Option<Grant> {
+        let mut grants = lock(&self.grants);
+        let oldest = grants.first_entry()?;
         (oldest.get().due <= runtime::now()).then(|| oldest.remove())
     }
 }
@@ -190,7 +194,7 @@ impl Pool {
 struct Counted {
     buffer: BytesMut,
     number: u64,
-    permits: [(Arc<Pool>, OwnedSemaphorePermit); 2],
+    permits: [(Arc<Allowance>, OwnedSemaphorePermit); 2],
 }
 
 impl AsRef<[u8]> for Counted {
@@ -201,8 +205,8 @@ impl AsRef<[u8]> for Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        for (pool, _permit) in &self.permits {
-            lock(&pool.holders).remove(&self.number);
+        for (allowance, _permit) in &self.permits {
+            lock(&allowance.grants).remove(&self.number);
         }
     }
 }

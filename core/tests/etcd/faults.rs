@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate::etcd::{BarrierError, ProposeError};
+use quorate::etcd::{BarrierError, WriteError};
 use quorate::etcd_error::EtcdError;
 use tonic::{Code, Status};
 
@@ -18,27 +18,27 @@ async fn failed_proposal_is_told_as_what_it_is_and_never_tried_again() {
     let mut kv = kv(&served);
     let table = [
         (
-            ProposeError::Unknown,
+            WriteError::Unknown,
             Code::Unavailable,
             "etcdserver: request timed out, possibly due to connection lost",
         ),
         (
-            ProposeError::Overloaded,
+            WriteError::Overloaded,
             Code::ResourceExhausted,
             "etcdserver: too many requests",
         ),
         (
-            ProposeError::NoLeader,
+            WriteError::NoLeader,
             Code::Unavailable,
             "etcdserver: no leader",
         ),
         (
-            ProposeError::NoSpace,
+            WriteError::NoSpace,
             Code::ResourceExhausted,
             "etcdserver: mvcc: database space exceeded",
         ),
         (
-            ProposeError::Stopped,
+            WriteError::Stopped,
             Code::Unavailable,
             "etcdserver: server stopped",
         ),

@@ -9,9 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::etcd::{
-    Backend, BarrierError, ClientApi, History, Identity, NodeStatus, ProposeError,
-};
+use quorate::etcd::{Backend, BarrierError, ClientApi, History, Identity, NodeStatus, WriteError};
 use quorate::etcd_error::EtcdError;
 use quorate::etcd_file::Export;
 use quorate::ids::{ClusterId, LeaseId, NodeId, Revision, Term};
@@ -38,7 +36,7 @@ pub(crate) const TERM: Term = Term(7);
 
 /// The faults that a test has set.
 pub(crate) struct Weather {
-    pub(crate) propose: Option<ProposeError>,
+    pub(crate) propose: Option<WriteError>,
     pub(crate) barrier: Option<BarrierError>,
     /// Reads wait here if it is set.
     pub(crate) gate: Option<Arc<Semaphore>>,
@@ -140,7 +138,7 @@ impl Backend for Local {
         work()
     }
 
-    async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
+    async fn propose(&self, command: Command) -> Result<Response, WriteError> {
         let mut state = self.state.lock().unwrap();
         let index = self.proposals.fetch_add(1, Ordering::SeqCst) as u64 + 1;
         if let Some(error) = self.weather().propose {

@@ -315,3 +315,14 @@ fn the_json_is_what_the_documentation_says() {
     }
     "#);
 }
+
+#[test]
+fn another_node_reads_what_the_leader_has_written() {
+    let mut sent = status(&[(1, Role::Voter, "", true), (2, Role::Standby, "", false)]);
+    sent.keys.waits_for = vec!["a".to_owned(), "b".to_owned()];
+    sent.keys.absent = vec!["b".to_owned()];
+    let received = ReceivedStatus::parse(&serde_json::to_string(&sent).unwrap());
+    assert!(received.is_lost(NodeId(2)) && !received.is_lost(NodeId(1)));
+    assert_eq!(received.keys.waits_for, sent.keys.waits_for);
+    assert_eq!(received.keys.absent, sent.keys.absent);
+}

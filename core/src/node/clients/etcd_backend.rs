@@ -12,9 +12,7 @@ use super::jwt::Jwt;
 use super::lease_keeper::LeaseKeeper;
 use super::node_metrics::NodeMetrics;
 use super::user_tokens::UserTokens;
-use crate::etcd::{
-    ApiSettings, Backend, BarrierError, History, Identity, NodeStatus, ProposeError,
-};
+use crate::etcd::{ApiSettings, Backend, BarrierError, History, Identity, NodeStatus, WriteError};
 use crate::etcd_error::EtcdError;
 use crate::etcd_file::Export;
 use crate::ids::{LeaseId, NodeId, Revision, Term};
@@ -265,7 +263,7 @@ impl Backend for EtcdBackend {
         in_turn::<T>(&self.hashes, work).await
     }
 
-    async fn propose(&self, command: Command) -> Result<Response, ProposeError> {
+    async fn propose(&self, command: Command) -> Result<Response, WriteError> {
         let _room = match &self.quota {
             Some(quota) => quota.admit(&command).await?,
             None => None,
@@ -275,14 +273,14 @@ impl Backend for EtcdBackend {
             .await
             .inspect(|response| self.acknowledge(response))
             .map_err(|error| match error {
-                proposer::ProposeError::Overloaded => ProposeError::Overloaded,
+                proposer::ProposeError::Overloaded => WriteError::Overloaded,
                 proposer::ProposeError::NoLeader | proposer::ProposeError::NotLeader(_) => {
-                    ProposeError::NoLeader
+                    WriteError::NoLeader
                 }
-                proposer::ProposeError::NoSpace => ProposeError::NoSpace,
-                proposer::ProposeError::NotCapable => ProposeError::NotCapable,
-                proposer::ProposeError::Refused(_) => ProposeError::Stopped,
-                proposer::ProposeError::Unknown => ProposeError::Unknown,
+                proposer::ProposeError::NoSpace => WriteError::NoSpace,
+                proposer::ProposeError::NotCapable => WriteError::NotCapable,
+                proposer::ProposeError::Refused(_) => WriteError::Stopped,
+                proposer::ProposeError::Unknown => WriteError::Unknown,
             })
     }
 

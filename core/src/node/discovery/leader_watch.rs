@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::Value;
 
-use crate::ids::NodeId;
 use crate::join::driver::{Expulsion, expulsion};
 use crate::membership::MemberView;
+use crate::membership::status::ReceivedStatus;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
 use crate::runtime;
@@ -37,7 +36,8 @@ pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
                 tracing::info!("the leader was found");
             }
             // A node with a stalled disk acknowledges nothing, although the leader reaches it.
-            let is_unreached = is_lost(&response.json, me) && !node.replica.disk_stalls();
+            let is_unreached =
+                ReceivedStatus::parse(&response.json).is_lost(me) && !node.replica.disk_stalls();
             unreached = count_unreached(&node, unreached, is_unreached);
             // The leader asks its lost members whether one of them was recovered alone.
             let names = status.lost();
@@ -118,14 +118,6 @@ fn places(node: &NodeContext) -> String {
         format!("{} at {}", peers.name(member), addresses.join(" or "))
     });
     places.collect::<Vec<_>>().join(", ")
-}
-
-/// Whether the leader's status lists `node` as lost.
-fn is_lost(status: &str, node: NodeId) -> bool {
-    let status: Value = serde_json::from_str(status).unwrap_or_default();
-    let id = node.to_string();
-    let mut nodes = status["nodes"].as_array().into_iter().flatten();
-    nodes.any(|row| row["id"] == *id && row["contact"] == "lost")
 }
 
 fn describe(expulsion: Expulsion) -> String {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 
-use crate::etcd::ProposeError;
+use crate::etcd::WriteError;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use crate::proto::store::{Command, command::Body};
@@ -93,7 +93,7 @@ impl QuotaGuard {
     pub(crate) async fn admit(
         &self,
         command: &Command,
-    ) -> Result<Option<Reservation<'_>>, ProposeError> {
+    ) -> Result<Option<Reservation<'_>>, WriteError> {
         let grows = matches!(
             command.body,
             Some(Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_))
@@ -108,7 +108,7 @@ impl QuotaGuard {
         // In a box, so that the future of a usual write stays small.
         let reserving = Box::pin(self.reserve_by_measure(bytes));
         let reserved = runtime::timeout(self.replica.timing().request_timeout(), reserving).await;
-        reserved.map_err(|_elapsed| ProposeError::Overloaded)?
+        reserved.map_err(|_elapsed| WriteError::Overloaded)?
     }
 
     fn reserve_by_estimate(&self, bytes: u64) -> Option<Reservation<'_>> {
@@ -116,28 +116,22 @@ impl QuotaGuard {
         self.reserve(bytes, |ledger| Some(ledger.estimate(written)? + bytes))
     }
 
-    async fn reserve_by_measure(
-        &self,
-        bytes: u64,
-    ) -> Result<Option<Reservation<'_>>, ProposeError> {
+    async fn reserve_by_measure(&self, bytes: u64) -> Result<Option<Reservation<'_>>, WriteError> {
         // The measurement has to show every acknowledged write and compaction.
-        let read_index = self.replica.read_index().ok_or(ProposeError::Stopped)?;
-        read_index
-            .pass()
-            .await
-            .map_err(|_| ProposeError::NoLeader)?;
+        let read_index = self.replica.read_index().ok_or(WriteError::Stopped)?;
+        read_index.pass().await.map_err(|_| WriteError::NoLeader)?;
         let _turn = self.turn.lock().await;
         if let Some(reservation) = self.reserve_by_estimate(bytes) {
             return Ok(Some(reservation));
         }
         let usage = self.measure_with(bytes).await;
-        let usage = usage.ok_or(ProposeError::Stopped)?;
+        let usage = usage.ok_or(WriteError::Stopped)?;
         match self.reserve(bytes, |ledger| Some(usage.bytes + ledger.in_flight)) {
             Some(reservation) => Ok(Some(reservation)),
             None => {
                 // The write is refused also if the alarm cannot be raised.
                 let _ = self.raise(&usage).await;
-                Err(ProposeError::NoSpace)
+                Err(WriteError::NoSpace)
             }
         }
     }

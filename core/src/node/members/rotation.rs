@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::Value;
 use tonic::Status;
 
 use super::admission::{change_keys, refusal, wait_for_first_command};
@@ -19,6 +18,7 @@ use crate::ids::NodeId;
 use crate::join::bootstrap;
 use crate::membership::MemberView;
 use crate::membership::rotation::{KeyStatus, RotationStep, plan_rotation};
+use crate::membership::status::ReceivedStatus;
 use crate::node::context::NodeContext;
 use crate::node::lasting_failure::LastingFailure;
 use crate::proto::admin::{Done, RotateCaRequest};
@@ -84,13 +84,11 @@ impl Rotator {
                 return Ok(done(&view));
             }
             let status = self.status.status().await.unwrap_or_default();
-            let status: Value = serde_json::from_str(&status.json).unwrap_or_default();
+            let keys = ReceivedStatus::parse(&status.json).keys;
             // The leader's status may be older than the removal of a member.
             let is_member = |name: &&str| view.members.values().any(|row| row.name == *name);
-            let [late, absent] = ["waits_for", "absent"].map(|field| {
-                let names = status["keys"][field].as_array().into_iter().flatten();
-                Vec::from_iter(names.filter_map(Value::as_str).filter(is_member))
-            });
+            let [late, absent] = [&keys.waits_for, &keys.absent]
+                .map(|names| Vec::from_iter(names.iter().map(String::as_str).filter(is_member)));
             let waited = runtime::now() - began;
             if !absent.is_empty() && waited >= ABSENT_TIMEOUT {
                 return Err(Status::unavailable(format!(
