@@ -171,7 +171,7 @@ impl<'a> Planner<'a> {
             .or_else(|| self.fill_standbys())
             .or_else(|| self.spread_copies())
             .or_else(|| self.remove_leaving());
-        match step {
+        match step.inspect(|step| self.assert_allowed(step)) {
             Some(step) => Plan::Step(step),
             None => Plan::Wait(self.notes.into_iter().next().unwrap_or(Reason::Settled)),
         }
@@ -453,6 +453,40 @@ impl<'a> Planner<'a> {
     }
 
     // ---- what a step must satisfy
+
+    /// Asserts what every rule promises, whatever the member table and the members' reports say.
+    fn assert_allowed(&self, step: &Step) {
+        let role = |node: NodeId| self.assessment.member(node).map(|member| member.role);
+        match step {
+            Step::ChangeRoles(RoleChange { roles, voters, .. }) => {
+                for (node, to) in roles {
+                    let is_legal = role(*node).is_some_and(|from| from.check_move(*to).is_ok());
+                    assert!(is_legal, "a member moves by one role: {step:?}");
+                }
+                let mut moved = voters.symmetric_difference(&self.voters);
+                assert!(
+                    moved.all(|node| roles.contains_key(node)),
+                    "the member table changes with the voters: {step:?}"
+                );
+                assert!(
+                    self.assessment.survives(voters).is_some(),
+                    "a quorum of the new voters is alive: {step:?}"
+                );
+            }
+            Step::TransferLeadership { to, .. } => {
+                assert_eq!(role(*to), Some(Role::Voter), "only a voter leads")
+            }
+            Step::HandOverSigner { to } => assert!(
+                role(*to).is_some_and(Role::holds_data),
+                "no spare gets the signing key"
+            ),
+            Step::Remove { nodes } => assert!(
+                nodes.iter().all(|node| role(*node) == Some(Role::Spare)),
+                "only spares are removed: {step:?}"
+            ),
+            Step::FinishJoint => unreachable!("the rules see no joint configuration"),
+        }
+    }
 
     /// Makes `candidate` a voter as part of `voters`, after giving it the signing key.
     fn promote(

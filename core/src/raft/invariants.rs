@@ -46,14 +46,23 @@ impl StateProgress {
 
     /// Notes that entries up to `last` are applied.
     pub(super) fn note_applied(&self, last: LogId) {
-        self.lock().applied = Some(last);
+        let before = self.lock().applied.replace(last);
+        assert!(
+            before < Some(last),
+            "the applied id only grows: {last} after {before:?}"
+        );
     }
 
     /// Notes a durable point.
     pub(super) fn note_durable(&self, point: Applied) {
         let mut positions = self.lock();
+        let (before, now) = (log_id(&positions.durable_point), log_id(&point));
+        assert!(
+            before <= now,
+            "the durable point only grows: {now:?} after {before:?}"
+        );
         // The state may have been made durable before its last apply was noted.
-        positions.applied = positions.applied.max(log_id(&point));
+        positions.applied = positions.applied.max(now);
         positions.durable_point = point;
     }
 

@@ -44,6 +44,8 @@ pub(super) struct Memory {
     pub(super) waits_since: Option<Instant>,
     sequence: Sequence,
     durable: Sequence,
+    /// Whether the writer has taken a batch that is not on the disk yet.
+    is_writing: bool,
     /// Why nothing can be written any more.
     pub(super) broken: Option<String>,
     /// The replica has dropped the log, so nothing more is queued.
@@ -178,6 +180,7 @@ impl Memory {
             waits_since: None,
             sequence: 0,
             durable: 0,
+            is_writing: false,
             broken: None,
             closed: false,
             state: None,
@@ -228,12 +231,18 @@ impl Memory {
     /// Keeps `vote`, which is yet to be written.
     ///
     /// # Panics
-    /// When the rollback check has not passed: the node may have voted in that term before.
+    /// When the term falls, or the rollback check has not passed. The node may have voted in that
+    /// term before.
     pub(super) fn set_vote(&mut self, vote: Vote) {
         assert!(
             self.may_vote || self.forgone == Some(vote.leader_id.term),
             "a vote before the rollback check: {vote}, while the log holds {:?}",
             self.vote
+        );
+        let term = self.vote.map_or(0, |held| held.leader_id.term);
+        assert!(
+            term <= vote.leader_id.term,
+            "the term only grows: {vote} after {term}"
         );
         self.vote = Some(vote);
     }
@@ -318,7 +327,7 @@ impl Memory {
         let after = self.last.as_ref().map_or(0, term_of);
         for entry in &entries {
             let index = entry.log_id.index;
-            debug_assert!(
+            assert!(
                 self.last.is_none_or(|last| last.index + 1 == index),
                 "the log has no holes: {index} after {:?}",
                 self.last
@@ -354,6 +363,11 @@ impl Memory {
     }
 
     pub(super) fn purge(&mut self, to: LogId) -> Job {
+        assert!(
+            self.purged <= Some(to),
+            "the purged id only grows: {to} after {:?}",
+            self.purged
+        );
         let kept = self.tail.split_off(&(to.index + 1));
         self.tail_bytes = kept.values().map(|(_, entry)| entry.payload.weight()).sum();
         self.tail = kept;
@@ -370,19 +384,30 @@ impl Memory {
         if self.queue.is_empty() {
             return None;
         }
+        assert!(!self.is_writing, "one batch is in flight at a time");
+        self.is_writing = true;
         let jobs = take(&mut self.queue);
         Some((jobs, take(&mut self.piggyback)))
     }
 
     /// Notes that `jobs` are on the disk, where they take `bytes`.
     pub(super) fn note_written(&mut self, jobs: &[Job], bytes: u64) {
+        assert!(self.is_writing, "only a batch that was taken is written");
+        self.is_writing = false;
         let counted: usize = jobs.iter().map(Job::bytes).sum();
         self.size.pad(bytes.saturating_sub(counted as u64));
         let sequences = jobs.iter().filter_map(|job| match job {
             Job::Append { sequence, .. } => Some(*sequence),
             _ => None,
         });
-        self.durable = self.durable.max(sequences.max().unwrap_or(0));
+        for sequence in sequences {
+            assert_eq!(
+                sequence,
+                self.durable + 1,
+                "appends become durable in order"
+            );
+            self.durable = sequence;
+        }
         self.trim();
     }
 

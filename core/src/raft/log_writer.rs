@@ -104,7 +104,8 @@ fn finish(shared: &LogShared, jobs: Vec<Job>, written: Result<u64, DatabaseError
         memory.waits_since = (!memory.queue.is_empty()).then(runtime::now);
     }
     let written = jobs.iter().map(Job::bytes).sum();
-    shared.unwritten.fetch_sub(written, Ordering::Relaxed);
+    let waiting = shared.unwritten.fetch_sub(written, Ordering::Relaxed);
+    assert!(written <= waiting, "each job is completed once");
     for job in jobs {
         if runtime::is_observed()
             && broken.is_none()

@@ -372,7 +372,7 @@ impl PeerService {
             };
             incoming.write(chunk).await.map_err(stopped)?;
         }
-        let content = incoming.finish().map_err(stopped)?;
+        let content = incoming.finish(last_log_id).map_err(stopped)?;
         let membership = head.membership.unwrap_or_default();
         let stored = head.membership_id.map(|id| (id, membership));
         let meta = SnapshotMeta {

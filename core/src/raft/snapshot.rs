@@ -10,7 +10,9 @@ use std::io;
 use bytes::Bytes;
 use tokio::sync::OwnedMutexGuard;
 
+use super::convert;
 use super::deferred_commit::DeferredCommit;
+use super::types::LogId;
 use crate::runtime;
 use crate::state::{Applied, SnapshotReader, Snapshots, Staged};
 
@@ -69,6 +71,8 @@ pub struct Incoming {
     deferred: DeferredCommit,
     slot: Slot,
     staged: Staged,
+    /// The last entry that the staged content covers.
+    last: Option<LogId>,
 }
 
 impl Incoming {
@@ -79,6 +83,7 @@ impl Incoming {
             deferred,
             slot,
             staged: Staged::Part,
+            last: None,
         }
     }
 
@@ -87,15 +92,23 @@ impl Incoming {
     /// # Errors
     /// When the message is out of sequence or cannot be written.
     pub async fn write(&mut self, message: Bytes) -> io::Result<()> {
-        let staged = self.deferred.run(move |state| state.stage(&message));
-        self.staged = staged.await.map_err(io::Error::other)?;
+        let staging = self
+            .deferred
+            .run(move |state| (state.stage(&message), state.staged_log_id()));
+        let (staged, last) = staging.await;
+        self.staged = staged.map_err(io::Error::other)?;
+        self.last = last.as_ref().map(convert::log_id_in);
         Ok(())
     }
 
     /// Ends the snapshot, which can be installed now.
-    pub fn finish(self) -> io::Result<Content> {
+    ///
+    /// # Errors
+    /// When a message is missing, or the content does not end with the `announced` entry.
+    pub fn finish(self, announced: Option<LogId>) -> io::Result<Content> {
         match self.staged {
-            Staged::Whole => Ok(Content::Staged(self.slot)),
+            Staged::Whole if self.last == announced => Ok(Content::Staged(self.slot)),
+            Staged::Whole => Err(io::Error::other("a snapshot is not what its head says")),
             Staged::Part => Err(io::Error::other("the snapshot broke off before its end")),
         }
     }

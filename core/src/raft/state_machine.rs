@@ -236,6 +236,10 @@ impl StateMachine {
                 runtime::observe(|| event);
             }
             let last = applied.last;
+            assert!(
+                last.index <= self.applying.load(Ordering::SeqCst),
+                "an entry is announced before a reader can see it"
+            );
             runtime::observe(|| Event::Applied {
                 last: (last.term, last.index),
                 revision: applied.revision,
@@ -257,6 +261,7 @@ impl StateMachine {
             }
             rest = applied.rest;
         }
+        assert_eq!(responders.len(), 0, "each entry of a batch is applied");
         Ok(())
     }
 }
@@ -419,6 +424,7 @@ mod tests {
     use crate::proto::store::command::Body;
     use crate::raft::journal::tests::{create, flip};
     use crate::raft::journal::{Piggyback, Step};
+    use crate::raft::snapshot::Incoming;
     use crate::raft::types::{Payload, log_id};
     use crate::state::command;
     use crate::storage::sqlite::OpenMode;
@@ -530,6 +536,27 @@ mod tests {
 
         let current = machine.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(current.meta.last_log_id, Some(log_id(1, 9)));
+    }
+
+    /// The installed state would end before the purged log, which the invariants assert against.
+    #[tokio::test]
+    async fn snapshot_that_is_not_what_its_head_says_is_refused_before_it_is_installed() {
+        let (_here, _log, machine) = Fresh.build().await.unwrap();
+        let (_there, _other_log, mut other) = Fresh.build().await.unwrap();
+        apply_up_to(&mut other, 3).await;
+        other.deferred.commit().await.unwrap();
+        for (announced, is_taken) in [(9, false), (3, true)] {
+            let slot = Arc::new(tokio::sync::Mutex::new(())).lock_owned().await;
+            let mut incoming = Incoming::new(machine.deferred.clone(), slot);
+            let mut reader = other.snapshots.open().unwrap();
+            while let Some(message) = reader.next_message().unwrap() {
+                incoming.write(message).await.unwrap();
+            }
+            assert_eq!(
+                incoming.finish(Some(log_id(1, announced))).is_ok(),
+                is_taken
+            );
+        }
     }
 
     struct Fresh;

@@ -185,6 +185,10 @@ impl RoleController {
         let Some(watch) = &self.watch else {
             return;
         };
+        assert_eq!(
+            watch.term, raft_status.term,
+            "observations end with their term"
+        );
         let facts: Vec<_> = members
             .iter()
             .filter_map(|member| {
@@ -214,9 +218,9 @@ impl RoleController {
             &planned,
         );
         self.status.set(Some(status));
-        let repaired = match raft_status.facts.own_term {
-            OwnTerm::Applied => repair(&members, &raft_status.membership),
-            OwnTerm::Pending => None,
+        let repaired = match (raft_status.facts.own_term, raft_status.facts.configuration) {
+            (OwnTerm::Applied, Configuration::Uniform) => repair(&members, &raft_status.membership),
+            _ => None,
         };
         let step = match (repaired, planned) {
             (Some(change), _) => Step::ChangeRoles(change),
@@ -457,6 +461,17 @@ impl RoleController {
         members: &[store::Member],
         raft_status: &RaftStatus,
     ) -> Result<(), String> {
+        let facts = raft_status.facts;
+        assert_eq!(
+            facts.own_term,
+            OwnTerm::Applied,
+            "a step rests on the current member table"
+        );
+        assert_eq!(
+            facts.configuration == Configuration::Joint,
+            step == Step::FinishJoint,
+            "a joint configuration is ended before any other step: {step:?}"
+        );
         match step {
             Step::FinishJoint => {
                 let voters = raft_status

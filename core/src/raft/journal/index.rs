@@ -77,6 +77,7 @@ impl Index {
             Record::Committed(id) => self.committed = Some(*id),
             Record::Peer(node, position) => drop(self.peers.insert(*node, *position)),
         }
+        assert_eq!(self.entries.len(), count, "each index has one record");
     }
 
     /// The records that begin a new segment. They repeat everything but the entries.

@@ -206,6 +206,15 @@ impl Journal {
             self.current = next.expect("a prepared segment is open");
             records.splice(..0, lock(&self.index).beginning());
         }
+        assert!(
+            self.end <= at,
+            "positions only grow: {at:?} after {:?}",
+            self.end
+        );
+        assert!(
+            at.offset.is_multiple_of(head.block),
+            "a batch begins in a block of its own: {at:?}"
+        );
         let (batch, extents) = format::encode_batch(&head, at, self.end, &records);
         self.segments.write(&self.current, at.offset, &batch)?;
         self.segments.sync(&self.current)?;
@@ -222,6 +231,10 @@ impl Journal {
     #[must_use]
     pub fn recycling(&self) -> Option<Recycling> {
         let first_needed = lock(&self.index).first_at().unwrap_or(self.end).segment;
+        assert!(
+            first_needed <= self.end.segment,
+            "the segment of the last batch is never recycled"
+        );
         let next = self.end.segment + 1;
         let is_half_full = self.end.offset >= self.current.bytes() / 2;
         let next = (is_half_full && !self.segments.is_prepared(next)).then_some(next);

@@ -327,6 +327,7 @@ impl<'s> Batch<'s> {
                 }
             };
         }
+        let before = self.counters.revision;
         let mut change = Change::new(&mut self.keyspace, self.counters, self.listening, reader);
         let response = change.apply(log_id, body)?;
         self.lease_changes.extend(lease_changes(log_id, body));
@@ -338,6 +339,11 @@ impl<'s> Batch<'s> {
             self.events.clear();
         }
         let events = change.finish();
+        let added = self.counters.revision.wrapping_sub(before);
+        assert!(
+            added == 1 || added == 0 && events.is_empty(),
+            "a command makes one revision, or changes no key: {added} after {before}"
+        );
         if !events.is_empty() {
             self.events.push((Revision(self.counters.revision), events));
         }

@@ -78,6 +78,12 @@ pub enum Staged {
 }
 
 impl State {
+    /// The last entry of the snapshot that is being staged.
+    #[must_use]
+    pub fn staged_log_id(&self) -> Option<LogId> {
+        self.staging.as_ref()?.head.applied
+    }
+
     /// Takes the next message of a snapshot, a [`SnapshotChunk`]. The first message of a snapshot
     /// discards an earlier transfer. The state itself does not change before [`State::install`].
     pub fn stage(&mut self, message: &Bytes) -> Result<Staged, StateError> {
