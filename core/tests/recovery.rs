@@ -13,7 +13,7 @@ use quorate::node::{Invitation, NodeError, Wipe};
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::join::RoleWanted;
 use quorate::proto::store::command::Body;
-use quorate::raft::journal::{Journal, Piggyback, Step};
+use quorate::raft::log::segments::{Journal, Piggyback, Step};
 use quorate::raft::types;
 use quorate::runtime;
 use quorate::runtime::WallTime;

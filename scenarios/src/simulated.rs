@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::raft::config::{LONGEST_HEARTBEAT, Timing};
+use quorate::raft::timing::config::{LONGEST_HEARTBEAT, Timing};
 use quorate::runtime::buggify;
 use quorate_jepsen_style::history::{History, write};
 use quorate_sim::cluster::Cluster;

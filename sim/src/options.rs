@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate::membership::Policy;
-use quorate::raft::config::{DEFAULT_HEARTBEAT, Trimming};
+use quorate::raft::timing::config::{DEFAULT_HEARTBEAT, Trimming};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 

@@ -11,7 +11,8 @@ use super::convert::header;
 use super::kv::propose;
 use super::password;
 use crate::etcd_error::EtcdError;
-use crate::proto::authpb::{Permission, permission::Type};
+use crate::proto::authpb::Permission;
+use crate::proto::authpb::permission::Type;
 use crate::proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
@@ -24,7 +25,8 @@ use crate::proto::etcdserverpb::{
     AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, ResponseHeader,
 };
-use crate::proto::store::{AuthDisable, Caller, PasswordChange, UserAdd, command::Body};
+use crate::proto::store::command::Body;
+use crate::proto::store::{AuthDisable, Caller, PasswordChange, UserAdd};
 use crate::runtime;
 use crate::state::ROOT;
 

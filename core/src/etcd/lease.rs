@@ -21,7 +21,8 @@ use crate::proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
 };
-use crate::proto::store::{LeaseGrant, LeaseRevoke, command::Body};
+use crate::proto::store::command::Body;
+use crate::proto::store::{LeaseGrant, LeaseRevoke};
 use crate::runtime;
 use crate::state::Response;
 use crate::transport::{Fragmented, Messages, Permit};

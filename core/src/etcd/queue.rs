@@ -24,8 +24,10 @@ use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest,
 };
-use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
-use crate::proto::store::{LeaseGrant, command::Body};
+use crate::proto::mvccpb::event::EventType;
+use crate::proto::mvccpb::{Event, KeyValue};
+use crate::proto::store::LeaseGrant;
+use crate::proto::store::command::Body;
 use crate::runtime::{self, planted};
 use crate::state::{Subscription, Total};
 use crate::transport::UNCOUNTED_BYTES;

@@ -12,9 +12,9 @@ use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::Signer;
 use crate::membership::address::{MOST_ADDRESSES, may_be_claimed};
 use crate::membership::view::MemberView;
+use crate::proto::join::submit_reply::Outcome;
 use crate::proto::join::{
     Admitted, Refusal, Refused, RoleWanted, SubmitReply, SubmitRequest, TryAgain,
-    submit_reply::Outcome,
 };
 use crate::proto::store::{Member, MemberAdmit, Role, Token};
 use crate::runtime::WallTime;

@@ -23,9 +23,9 @@ use super::token::Claim;
 use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::membership::address::Address;
 use crate::membership::view::MemberView;
+use crate::proto::join::submit_reply::Outcome;
 use crate::proto::join::{
     Admitted, HelloReply, Refusal, Refused, RoleWanted, SubmitReply, SubmitRequest,
-    submit_reply::Outcome,
 };
 use crate::runtime::WallTime;
 use crate::tls::handshake::Exporter;

@@ -17,7 +17,7 @@ use crate::proto::join::{CertifyRequest, KubernetesSecrets, KubernetesSecretsReq
 use crate::proto::store::command::Body;
 use crate::proto::store::kubernetes_change::Change;
 use crate::proto::store::{KubernetesChange, KubernetesKeys, Member, Seat};
-use crate::raft::peers::with_timeout;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::state::Response;
 use crate::state::kubernetes::grant;

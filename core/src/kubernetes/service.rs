@@ -22,7 +22,7 @@ use crate::proto::join::{
 };
 use crate::proto::store::kubernetes_change::Change;
 use crate::proto::store::{KubernetesKeys, Seat};
-use crate::raft::rpc_server::sender;
+use crate::raft::rpc::server::sender;
 use crate::runtime::{self, Instant};
 use crate::state::kubernetes::grant;
 use crate::tls::handshake::Peer;

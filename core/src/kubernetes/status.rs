@@ -12,7 +12,7 @@ use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::KubernetesStatusReply;
 use crate::proto::join::{ProgramsReply, ProgramsRequest};
-use crate::raft::peers::with_timeout;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(1);

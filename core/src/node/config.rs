@@ -9,7 +9,7 @@ use super::clients::jwt::Jwt;
 pub use super::guards::compactor::Retention;
 use crate::etcd::ApiSettings;
 use crate::membership::{Address, Policy};
-use crate::raft::config::Timing;
+use crate::raft::timing::config::Timing;
 use crate::tls::client_port::ClientTls;
 
 /// A node's configuration. There is no default: each value is a decision of whoever starts the

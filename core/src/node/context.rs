@@ -10,8 +10,8 @@ use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
 use super::discovery::peer_port::PeerPort;
 use crate::ids::Identity;
-use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
+use crate::raft::rpc::peers::with_timeout;
 
 /// The state that the parts of a node share.
 pub(super) struct NodeContext {

@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::journal::PeerPosition;
+use super::log::segments::PeerPosition;
 use super::types::{self, Entry, LogId, Membership, Payload, StoredMembership, Vote};
 use crate::ids::NodeId;
 use crate::proto::store;

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 
+use super::apply::deferred_commit::DeferredCommit;
+use super::apply::state_machine::Progress;
 use super::convert;
-use super::deferred_commit::DeferredCommit;
 use super::local_barrier::LocalBarrier;
 use super::log::Log;
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
-use super::state_machine::Progress;
 use super::stores::cause_of;
 use super::types::{Metrics, NodeRaft, term_of};
 use crate::event::Event;

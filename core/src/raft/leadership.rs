@@ -11,8 +11,8 @@ use std::time::Duration;
 use openraft::ServerState;
 
 use super::instance::CurrentInstance;
-use super::peers::Peers;
 use super::proposer::Pause;
+use super::rpc::peers::Peers;
 use super::runtime::RaftInstant;
 use super::types::{Metrics, NodeRaft};
 use crate::event::Event;

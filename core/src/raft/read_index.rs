@@ -17,7 +17,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::oneshot;
 use tonic::Request;
 
-use super::peers::Peers;
+use super::rpc::peers::Peers;
 use super::types::{LogId, NodeRaft, term_of};
 use crate::ids::NodeId;
 use crate::proto::peer::{self, read_index_response};

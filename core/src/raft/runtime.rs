@@ -13,7 +13,7 @@ use openraft_rt::{OptionalSend, OptionalSync};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use super::pace::Pace;
+use super::timing::pace::Pace;
 use crate::runtime::{self, Elapsed, Instant, Sleep, Task, TaskEnd, watch};
 
 /// The offset of openraft's clock. openraft computes instants in the past, even in a simulation

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use super::divergence::Divergence;
-use super::journal::{Journal, PeerPosition};
 use super::log::Log;
+use super::log::segments::{Journal, PeerPosition};
+use super::rollback::divergence::Divergence;
 use crate::ids::NodeId;
 use crate::runtime;
 use crate::state::reader_pool::Readers;

@@ -123,7 +123,7 @@ impl RaftPayload for Payload {
 }
 
 /// A running Raft instance.
-pub type NodeRaft = openraft::Raft<Types, super::state_machine::StateMachine>;
+pub type NodeRaft = openraft::Raft<Types, super::apply::state_machine::StateMachine>;
 /// Identity of a log entry.
 pub type LogId = openraft::LogId<leader_id_std::CommittedLeaderId<u64>>;
 /// A vote.
@@ -143,7 +143,7 @@ pub type Snapshot = openraft::Snapshot<
     leader_id_std::CommittedLeaderId<u64>,
     NodeId,
     EmptyNode,
-    super::snapshot::Content,
+    super::apply::snapshot::Content,
 >;
 /// The metrics that openraft publishes about itself.
 pub type Metrics = openraft::RaftMetrics<Types>;

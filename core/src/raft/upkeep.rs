@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::full_disk::Defragmenter;
 use super::instance::{CurrentInstance, Instance};
-use super::log_size::{FreeSpace, cut};
+use super::log::full_disk::Defragmenter;
+use super::log::size::{FreeSpace, cut};
 use super::types::LogId;
 use crate::runtime;
 use crate::state::{State, Sweep, Usage};

@@ -16,7 +16,8 @@ use quorate::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate::proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use quorate::proto::mvccpb::{Event, KeyValue, event::EventType};
+use quorate::proto::mvccpb::event::EventType;
+use quorate::proto::mvccpb::{Event, KeyValue};
 use quorate::runtime;
 use tokio::sync::mpsc;
 

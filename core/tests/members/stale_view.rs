@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate::raft::journal::{Journal, Piggyback};
+use quorate::raft::log::segments::{Journal, Piggyback};
 use quorate::raft::types::log_id;
 use quorate::runtime;
 use quorate::state::State;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::etcd::ApiSettings;
 use quorate::membership::Policy;
 use quorate::node::config::{ClientAccess, NodeConfig, SqlConfig};
-use quorate::raft::config::Timing;
+use quorate::raft::timing::config::Timing;
 use quorate::runtime;
 
 use crate::ports::free_ports;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::raft::config::{LONGEST_HEARTBEAT, Timing};
+use quorate::raft::timing::config::{LONGEST_HEARTBEAT, Timing};
 use quorate_jepsen_style::history::History;
 use tokio::sync::oneshot;
 

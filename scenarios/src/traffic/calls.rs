@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use quorate::proto::authpb::{Permission, permission::Type};
+use quorate::proto::authpb::Permission;
+use quorate::proto::authpb::permission::Type;
 use quorate::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate::proto::etcdserverpb::{self as pb, response_op};
 use quorate::proto::{health, v3electionpb as election, v3lockpb as lock};

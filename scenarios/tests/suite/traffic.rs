@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate::raft::config::Timing;
+use quorate::raft::timing::config::Timing;
 use quorate::runtime::buggify;
 use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_scenarios::heal::Heal;

@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::raft::config::Timing;
+use quorate::raft::timing::config::Timing;
 
 pub use self::disaster::Disaster;
 pub use self::handles::{Cut, NodeHandle};

@@ -16,7 +16,7 @@ use quorate::membership::Policy;
 use quorate::node::config::{ClientAccess, NodeConfig, Retention};
 use quorate::node::{Invitation, Node, NodeError, NodeHandle, Wipe, join};
 use quorate::proto::join::RoleWanted;
-use quorate::raft::config::Timing;
+use quorate::raft::timing::config::Timing;
 use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::Beginning;
 use tokio::sync::Notify;

@@ -22,9 +22,9 @@ use quorate::proto::join::{
     SignerHandOver,
 };
 use quorate::proto::peer::{ProposeRequest, ReadIndexRequest, RecallRequest, ReportRequest};
-use quorate::raft::append_stream::AppendStream;
-use quorate::raft::config::Timing;
-use quorate::raft::peers::{Client, Peers};
+use quorate::raft::rpc::append_stream::AppendStream;
+use quorate::raft::rpc::peers::{Client, Peers};
+use quorate::raft::timing::config::Timing;
 use quorate::runtime;
 use quorate::tls::PeerIdentity;
 use quorate::tls::config::Credentials;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::proto::store::command::Body;
 use quorate::proto::store::{LeaseGrant, LeaseRevoke};
-use quorate::raft::config::{Timing, Trimming};
+use quorate::raft::timing::config::{Timing, Trimming};
 use quorate::state::{Rejection, Response};
 use quorate_sim::cluster::{Cluster, Failure, in_cluster};
 use quorate_sim::disk::DiskSpeed;

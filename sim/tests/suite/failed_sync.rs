@@ -4,7 +4,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
-use quorate::proto::store::{LogId, command::Body};
+use quorate::proto::store::LogId;
+use quorate::proto::store::command::Body;
 use quorate::runtime::Disk as _;
 use quorate::state::{self, Durability, Reader, State, Total, command};
 use quorate::storage::sqlite::{DatabaseError, Databases, Layout, OpenMode};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::raft::config::Trimming;
+use quorate::raft::timing::config::Trimming;
 use quorate_sim::cluster::{Cluster, in_cluster};
 use quorate_sim::disk::{CrashMode, DiskFaults, DiskSpeed, Rate};
 use quorate_sim::engine::Engine;

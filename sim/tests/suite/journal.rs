@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate::ids::NodeId;
-use quorate::raft::journal::{Journal, PeerPosition, Piggyback, Recycling, Step};
+use quorate::raft::log::segments::{Journal, PeerPosition, Piggyback, Recycling, Step};
 use quorate::raft::types::{Entry, LogId, Payload, Vote, log_id};
 use quorate::runtime::{Disk as _, Open, buggify};
 use quorate::storage::sqlite::{DatabaseError, Databases, OpenMode};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::proto::etcdserverpb::PutRequest;
 use quorate::proto::store::LeaseGrant;
 use quorate::proto::store::command::Body;
-use quorate::raft::config::{DEFAULT_HEARTBEAT, Timing};
+use quorate::raft::timing::config::{DEFAULT_HEARTBEAT, Timing};
 use quorate_sim::cluster::{Cluster, in_cluster};
 use quorate_sim::disk::DiskSpeed;
 use quorate_sim::engine::{Engine, Madsim};

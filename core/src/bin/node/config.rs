@@ -8,7 +8,7 @@ use crate::{auth_token, etcd_settings, own_address};
 use quorate::membership::{Policy, may_be_claimed};
 use quorate::node::config::{ClientAccess, FindAddress, MetricsAddress, NodeConfig};
 use quorate::node::jwt::Jwt;
-use quorate::raft::config::{DEFAULT_HEARTBEAT, Timing};
+use quorate::raft::timing::config::{DEFAULT_HEARTBEAT, Timing};
 use quorate::runtime::tokio::socket_path;
 use quorate::tls::client_port::{Callers, ClientTls};
 use std::net::IpAddr;

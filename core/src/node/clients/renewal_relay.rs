@@ -15,7 +15,7 @@ use crate::etcd_error::EtcdError;
 use crate::ids::{LeaseId, NodeId};
 use crate::proto::etcdserverpb::LeaseKeepAliveRequest;
 use crate::proto::etcdserverpb::lease_client::LeaseClient;
-use crate::raft::peers::Peers;
+use crate::raft::rpc::peers::Peers;
 use crate::runtime;
 use crate::state::ROOT;
 use crate::transport::FORWARDED_USER;

@@ -25,7 +25,7 @@ use sha2::{Digest as _, Sha256};
 use crate::ids::{ClusterId, NodeId};
 use crate::membership::{MemberView, Role};
 use crate::proto::store::Caller;
-use crate::raft::peers::Peers;
+use crate::raft::rpc::peers::Peers;
 use crate::runtime::{self, Instant, WallTime};
 use crate::tls::peer::stored_hash;
 use crate::tls::{PrivateKey, PublicKey};

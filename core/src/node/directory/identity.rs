@@ -27,7 +27,7 @@ use crate::node::NodeError;
 use crate::node::config::NodeConfig;
 use crate::node::discovery::known_members::view_of;
 use crate::proto::store;
-use crate::raft::journal::Inspection;
+use crate::raft::log::segments::Inspection;
 use crate::raft::stores::StartError;
 use crate::runtime;
 use crate::state::{self, FEATURE_LEVEL, Reader, Roster, State};

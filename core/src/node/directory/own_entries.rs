@@ -9,7 +9,7 @@ use crate::node::NodeError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, Caller, Command};
 use crate::raft::convert;
-use crate::raft::journal::{Journal, Piggyback, Step};
+use crate::raft::log::segments::{Journal, Piggyback, Step};
 use crate::raft::types::{self, Entry, Payload, Vote};
 use crate::runtime;
 use crate::state::{Durability, ROOT, Response, State, command};

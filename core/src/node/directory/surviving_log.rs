@@ -8,7 +8,7 @@ use super::survivor::Extent;
 use crate::ids::LogIndex;
 use crate::proto::store;
 use crate::raft::convert;
-use crate::raft::journal::{Inspection, JournalReader};
+use crate::raft::log::segments::{Inspection, JournalReader};
 use crate::raft::types::Entry;
 use crate::state::{Batch, Durability, Roster, State, StateError, decode};
 use crate::storage::data_dir::Directory;

@@ -9,12 +9,12 @@ use crate::ids::{Epoch, NodeId};
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{MemberView, SaidOfLog};
 use crate::proto::store::IssuedCertificate;
-use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime::{self, WallTime};
 use crate::state::{Reader, Roster, StateError};
 
-/// Keeps the member view of [`Peers`](crate::raft::peers::Peers) up to date.
+/// Keeps the member view of [`Peers`](crate::raft::rpc::peers::Peers) up to date.
 pub(crate) struct KnownMembers {
     replica: Arc<Replica>,
     files: IdentityFiles,

@@ -13,8 +13,8 @@ use crate::ids::NodeId;
 use crate::node::directory::node_record::RecordFile;
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::join::{NodeAddresses, ProbeRequest, ProbeResponse};
-use crate::raft::peers::with_timeout;
 use crate::raft::replica::Replica;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime::{self, Instant};
 use crate::transport::Channel;
 

@@ -88,7 +88,7 @@ fn count_unreached(node: &NodeContext, rounds: u32, is_lost: bool) -> u32 {
 /// Sends this node's member view to the other voters, if this node votes.
 ///
 /// A voter that was away may know only voters that are gone. It does not vote before it has learned
-/// of the new ones ([`RollbackCheck`](crate::raft::rollback_check::RollbackCheck)).
+/// of the new ones ([`RollbackCheck`](crate::raft::rollback::check::RollbackCheck)).
 async fn show_view_to_voters(node: &NodeContext) {
     let mut voters = node.members.newest_view().voters();
     if voters.remove(&node.identity().node) {

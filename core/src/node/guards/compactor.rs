@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use crate::ids::Revision;
 use crate::proto::etcdserverpb::CompactionRequest;
-use crate::proto::store::{Caller, Command, command::Body};
+use crate::proto::store::command::Body;
+use crate::proto::store::{Caller, Command};
 use crate::raft::replica::Replica;
 use crate::runtime::{self, Instant};
 use crate::state::{ROOT, Rejection, Response, command};

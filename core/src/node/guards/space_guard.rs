@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::node::lasting_failure::LastingFailure;
-use crate::raft::log_size::FreeSpace;
+use crate::raft::log::size::FreeSpace;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::storage::data_dir::Directory;

@@ -17,7 +17,8 @@ use crate::proto::admin::{
     StatusRequest, TokenEntry,
 };
 use crate::proto::join::RoleWanted;
-use crate::proto::store::{AuthDisable, Token, command::Body};
+use crate::proto::store::command::Body;
+use crate::proto::store::{AuthDisable, Token};
 use crate::runtime;
 use crate::tls::handshake::Peer;
 use crate::transport::grpc::{Call, Served, Service, unknown_method};

@@ -16,8 +16,8 @@ use crate::membership::health::SaidOfLog;
 use crate::membership::status::NodeReport;
 use crate::node::discovery::known_members::KnownMembers;
 use crate::proto::peer::ReportResponse;
-use crate::raft::config::LONGEST_ROUND_TRIP;
 use crate::raft::replica::Replica;
+use crate::raft::timing::config::LONGEST_ROUND_TRIP;
 use crate::runtime::{self, Task};
 
 /// The most characters of a text in a report.

@@ -15,7 +15,7 @@ use crate::proto::join::{
     Described, Description, MemberView, ProbeRequest, ProbeResponse, RelayedSubmit, RenewReply,
     RenewRequest, SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
 };
-use crate::raft::rpc_server::sender;
+use crate::raft::rpc::server::sender;
 use crate::runtime::{fails, fault_point};
 use crate::tls::handshake::Peer;
 use crate::tls::{ApiKey, Authority, ClientAuthority, PrivateKey};

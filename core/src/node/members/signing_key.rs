@@ -15,7 +15,7 @@ use crate::node::context::NodeContext;
 use crate::proto::join::SignerHandOver;
 use crate::proto::store::Authorities;
 use crate::proto::store::key_change::Change;
-use crate::raft::peers::with_timeout;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::tls::Authority;
 

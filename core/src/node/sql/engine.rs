@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::metrics::Counter;
-use crate::proto::store::{SqlChange, SqlCommand, command::Body, sql_command::Action};
+use crate::proto::store::command::Body;
+use crate::proto::store::sql_command::Action;
+use crate::proto::store::{SqlChange, SqlCommand};
 use crate::raft::proposer::ProposeError;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, fails};

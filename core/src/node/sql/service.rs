@@ -22,7 +22,7 @@ use crate::node::discovery::leader::Decider;
 use crate::proto::admin::sql_request::Caller;
 use crate::proto::admin::{Done, ManageSqlRequest, SqlReply, SqlRequest};
 use crate::proto::store::SqlDatabase;
-use crate::raft::peers::with_timeout;
+use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
 use crate::sql::{Limits, SqlError};

@@ -14,7 +14,19 @@
 //! * Any error is final for this Raft instance. After a failed fsync it is unknown which pages are
 //!   on the disk, so the store refuses everything that follows.
 //!
-//! `log_memory.rs` holds what is known without the disk, `log_writer.rs` is the task that writes.
+//! | file | what it holds |
+//! |---|---|
+//! | `memory.rs` | what is known without the disk, and the queue |
+//! | `writer.rs` | the task that writes |
+//! | `segments/` | the log on disk; synchronous |
+//! | `size.rs` | the bytes of the log, and where it is cut |
+//! | `full_disk.rs` | writes that a nearly full disk still takes, and how it gets space back |
+
+pub mod full_disk;
+mod memory;
+pub mod segments;
+pub mod size;
+mod writer;
 
 use std::fmt::Debug;
 use std::io;
@@ -28,12 +40,12 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
 
-use super::divergence::OwnLog;
+use self::memory::{Job, Memory, pair};
+use self::segments::{Journal, JournalReader, PeerPosition};
+use self::size::FreeSpace;
+use self::writer::write_queue;
 use super::invariants::StateProgress;
-use super::journal::{Journal, JournalReader, PeerPosition};
-use super::log_memory::{Job, Memory, pair};
-use super::log_size::FreeSpace;
-use super::log_writer::write_queue;
+use super::rollback::divergence::OwnLog;
 use super::types::{Entry, LogId, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
@@ -72,31 +84,31 @@ impl Drop for Handle {
 }
 
 /// Shared by the log's clones and its writer.
-pub(super) struct LogShared {
-    pub(super) me: NodeId,
+struct LogShared {
+    me: NodeId,
     memory: Mutex<Memory>,
     reader: JournalReader,
     /// Wakes the writer.
-    pub(super) queued: Notify,
+    queued: Notify,
     /// Changes after each write.
-    pub(super) flushed: watch::Sender<()>,
-    pub(super) sync_micros: AtomicU64,
+    flushed: watch::Sender<()>,
+    sync_micros: AtomicU64,
     /// The shorter of the last two writes.
-    pub(super) usual_sync_micros: AtomicU64,
-    pub(super) sync_times: Arc<Histogram>,
+    usual_sync_micros: AtomicU64,
+    sync_times: Arc<Histogram>,
     /// The term of the last leader whose vote was written, and how many leaders there were.
-    pub(super) led_term: AtomicU64,
-    pub(super) leaders: Counter,
-    pub(super) unwritten: Arc<AtomicUsize>,
+    led_term: AtomicU64,
+    leaders: Counter,
+    unwritten: Arc<AtomicUsize>,
 }
 
 impl LogShared {
-    pub(super) fn memory(&self) -> MutexGuard<'_, Memory> {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-pub(super) fn failed(reason: &str) -> io::Error {
+fn failed(reason: &str) -> io::Error {
     io::Error::other(format!("the log cannot be written: {reason}"))
 }
 
@@ -515,8 +527,8 @@ mod tests {
     use futures_util::{StreamExt as _, TryStreamExt as _};
 
     use super::*;
-    use crate::raft::journal::tests::{create, flip, inspect};
-    use crate::raft::journal::{Piggyback, Step};
+    use crate::raft::log::segments::tests::{create, flip, inspect};
+    use crate::raft::log::segments::{Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
 
     fn entry(index: u64) -> Entry {

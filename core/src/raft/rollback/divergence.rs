@@ -1,7 +1,7 @@
 //! Finds out that the leader's log lacks entries which this node has committed.
 //!
 //! Raft rules that out (Leader Completeness, section 5.4 of the paper), so openraft takes every
-//! entry up to its committed index for a match. But a majority can forget: see `rollback_check.rs`.
+//! entry up to its committed index for a match. But a majority can forget: see `check.rs`.
 //! A node that returns after such a loss would keep its own entries, skip those of the leader, and
 //! serve other data than its peers for ever.
 //!
@@ -10,7 +10,7 @@
 //! get past the committed index, a leader has to name its own entry at that index, or a later entry
 //! that this node has too.
 
-use super::types::{LogId, Vote, term_of};
+use crate::raft::types::{LogId, Vote, term_of};
 
 /// How a leader contradicts this node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,15 +33,15 @@ pub enum Divergence {
 
 /// What a node compares a leader's message with.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnLog {
-    pub(super) vote: Vote,
-    pub(super) committed: Option<LogId>,
-    pub(super) last: Option<LogId>,
+pub(crate) struct OwnLog {
+    pub(crate) vote: Vote,
+    pub(crate) committed: Option<LogId>,
+    pub(crate) last: Option<LogId>,
 }
 
 impl OwnLog {
     /// Judges the ids that the leader with this vote has named. A deposed leader may have any log.
-    pub(super) fn divergence(
+    pub(crate) fn divergence(
         &self,
         vote: &Vote,
         mut named: impl Iterator<Item = LogId>,

@@ -14,11 +14,11 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use super::config::LONGEST_ROUND_TRIP;
-use super::peers::{Peers, with_timeout};
-use super::replica::Replica;
-use super::runtime::RaftInstant;
 use crate::ids::NodeId;
 use crate::proto::peer::RecallRequest;
+use crate::raft::replica::Replica;
+use crate::raft::rpc::peers::{Peers, with_timeout};
+use crate::raft::runtime::RaftInstant;
 use crate::runtime::{self, Task, watch};
 
 /// A node probes when it has heard no leader for this many heartbeats.

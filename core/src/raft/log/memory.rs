@@ -10,13 +10,13 @@ use openraft::storage::IOFlushed;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
-use super::divergence::OwnLog;
-use super::invariants::{Positions, StateProgress};
-use super::journal::{Contents, PeerPosition, Piggyback, Step};
-use super::log_size::LogSize;
-use super::types::{Entry, LogId, Types, Vote, term_of};
+use super::segments::{Contents, PeerPosition, Piggyback, Step};
+use super::size::LogSize;
 use crate::event::Event;
 use crate::ids::NodeId;
+use crate::raft::invariants::{Positions, StateProgress};
+use crate::raft::rollback::divergence::OwnLog;
+use crate::raft::types::{Entry, LogId, Types, Vote, term_of};
 use crate::runtime::Instant;
 
 /// The most bytes of durable entries that stay in memory. Followers that keep up read them next.
@@ -151,7 +151,7 @@ fn checksum(entry: &Entry) -> u32 {
         hasher.update(command);
     }
     if let Some(membership) = &entry.payload.membership {
-        hasher.update(&super::convert::membership_out(membership).encode_to_vec());
+        hasher.update(&crate::raft::convert::membership_out(membership).encode_to_vec());
     }
     hasher.finalize()
 }

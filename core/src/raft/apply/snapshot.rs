@@ -10,9 +10,9 @@ use std::io;
 use bytes::Bytes;
 use tokio::sync::OwnedMutexGuard;
 
-use super::convert;
 use super::deferred_commit::DeferredCommit;
-use super::types::LogId;
+use crate::raft::convert;
+use crate::raft::types::LogId;
 use crate::runtime;
 use crate::state::{Applied, SnapshotReader, Snapshots, Staged};
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use openraft::raft::AppendEntriesRequest;
 
-use super::types::Types;
+use crate::raft::types::Types;
 use crate::runtime;
 
 /// Passes the requests of `appends` on, and holds notices of a commit back for up to `timeout`. The

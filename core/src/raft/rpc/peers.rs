@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use tonic::{Request, Status};
 
-use super::config::{LONGEST_ROUND_TRIP, Timing};
-use super::pace::Pace;
 use super::reachability::{Change, Reachability};
-use super::runtime::RaftInstant;
 use crate::ids::{Identity, NodeId};
 use crate::membership::{MemberView, SharedView};
 use crate::metrics::{Histogram, ROUND_TRIP_SECONDS};
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{ReportRequest, ReportResponse};
+use crate::raft::runtime::RaftInstant;
+use crate::raft::timing::config::{LONGEST_ROUND_TRIP, Timing};
+use crate::raft::timing::pace::Pace;
 use crate::runtime::{self, Instant};
 use crate::tls::handshake::NodeTls;
 use crate::transport::{Channel, ChannelOptions, PEER_MESSAGE_BYTES, Windows};
@@ -51,7 +51,7 @@ enum Purpose {
 }
 
 /// A call to a peer. A call that is dropped without an outcome counts as timed out.
-pub(super) struct Call {
+pub(crate) struct Call {
     peers: Arc<Peers>,
     node: NodeId,
     ended: bool,
@@ -59,7 +59,7 @@ pub(super) struct Call {
 
 impl Call {
     /// Notes how the call ended.
-    pub(super) fn end<T>(mut self, outcome: &Result<T, Status>) {
+    pub(crate) fn end<T>(mut self, outcome: &Result<T, Status>) {
         self.ended = true;
         let failure = outcome.as_ref().err();
         self.peers
@@ -164,7 +164,7 @@ impl Peers {
     }
 
     /// Begins a call whose outcome says whether `node` responds.
-    pub(super) fn call(self: &Arc<Self>, node: NodeId) -> Call {
+    pub(crate) fn call(self: &Arc<Self>, node: NodeId) -> Call {
         Call {
             peers: Arc::clone(self),
             node,
@@ -239,13 +239,13 @@ impl Peers {
     }
 
     /// Notes that `leader` has sent entries or a heartbeat, and takes the interval that it gives.
-    pub(super) fn hear_leader(&self, leader: NodeId, heartbeat_micros: u64) {
+    pub(crate) fn hear_leader(&self, leader: NodeId, heartbeat_micros: u64) {
         self.pace.follow(heartbeat_micros);
         *lock(&self.heard_leader) = (self.pace.now(), Some(leader));
     }
 
     /// When a leader last sent entries or a heartbeat to this node, and which one.
-    pub(super) fn heard_leader(&self) -> (RaftInstant, Option<NodeId>) {
+    pub(crate) fn heard_leader(&self) -> (RaftInstant, Option<NodeId>) {
         *lock(&self.heard_leader)
     }
 

@@ -15,9 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::deferred_commit::DeferredCommit;
-use super::log::Log;
+use super::Log;
 use crate::proto::store::Command;
+use crate::raft::apply::deferred_commit::DeferredCommit;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
 use crate::state::{State, StateError, frees_space};
@@ -86,8 +86,8 @@ impl FullDisk {
 
 /// Gives the spare segments of the log and the free pages of the state back to the file system.
 pub struct Defragmenter {
-    pub(super) log: Log,
-    pub(super) state: DeferredCommit,
+    pub(crate) log: Log,
+    pub(crate) state: DeferredCommit,
 }
 
 impl Defragmenter {

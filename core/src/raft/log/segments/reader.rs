@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
+use super::files::{Segment, Segments};
 use super::format::{Extent, Record};
 use super::index::Index;
-use super::segments::{Segment, Segments};
 use super::{Contents, lock};
 use crate::raft::types::Entry;
 use crate::runtime::Disk;

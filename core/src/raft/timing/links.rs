@@ -22,13 +22,13 @@ const DECAY: Duration = Duration::from_secs(3);
 
 /// One call to a peer that got its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sample {
-    pub(super) began: Instant,
-    pub(super) ended: Instant,
+pub(crate) struct Sample {
+    pub(crate) began: Instant,
+    pub(crate) ended: Instant,
     /// How long the peer held the request, by its own word. It may have waited for its disk.
-    pub(super) held: Duration,
+    pub(crate) held: Duration,
     /// How long an fsync takes at the peer, by its own word.
-    pub(super) sync: Duration,
+    pub(crate) sync: Duration,
 }
 
 impl Sample {
@@ -53,15 +53,15 @@ impl Link {
 
 /// What a node knows of the speed of its links and of the disks at both ends.
 #[derive(Debug, Default)]
-pub(super) struct Links {
+pub(crate) struct Links {
     links: BTreeMap<NodeId, Link>,
     /// How long an fsync takes on this node.
-    pub(super) sync: Duration,
+    pub(crate) sync: Duration,
 }
 
 /// What the voters that respond say about the heartbeat interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(crate) enum Need {
     /// The latency of the fastest quorum.
     Quorum(Duration),
     /// Too few voters respond. Holds the latency of the slowest of them.
@@ -73,7 +73,7 @@ pub(super) enum Need {
 impl Links {
     /// Adds a sample of `node`. A call that overlaps the last one is ignored, because one pause of
     /// a link delays both.
-    pub(super) fn note(&mut self, node: NodeId, sample: Sample) {
+    pub(crate) fn note(&mut self, node: NodeId, sample: Sample) {
         let last = self.links.get(&node).map(|link| link.last);
         if last.is_some_and(|last| sample.began < last.ended) {
             return;
@@ -87,17 +87,17 @@ impl Links {
     }
 
     /// Drops the samples of all nodes that are not `wanted`.
-    pub(super) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.links.retain(|node, _| wanted(*node));
     }
 
     /// The round trip to `node`. `None` without a sample.
-    pub(super) fn round_trip(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, node: NodeId) -> Option<Duration> {
         self.links.get(&node).map(|link| link.round_trip())
     }
 
     /// The latency of `node`. `None` without a sample.
-    pub(super) fn latency(&self, node: NodeId) -> Option<Duration> {
+    pub(crate) fn latency(&self, node: NodeId) -> Option<Duration> {
         let link = self.links.get(&node)?;
         let syncs = self.sync.saturating_add(link.last.sync);
         Some(link.round_trip().saturating_add(syncs))
@@ -105,7 +105,7 @@ impl Links {
 
     /// The need of the node `me`, whose interval is `heartbeat` at `now`. A quorum has a majority
     /// of each set of `voters`. Samples of other members have no influence.
-    pub(super) fn need(
+    pub(crate) fn need(
         &self,
         me: NodeId,
         voters: &[BTreeSet<NodeId>],
@@ -139,7 +139,7 @@ impl Need {
     /// The interval rises at once. It falls slowly on a node that `leads` a quorum, so that jitter
     /// does not move it, and while nothing is known. Otherwise an election is due, and it falls at
     /// once.
-    pub(super) fn next(self, heartbeat: Duration, elapsed: Duration, leads: bool) -> Duration {
+    pub(crate) fn next(self, heartbeat: Duration, elapsed: Duration, leads: bool) -> Duration {
         let decayed = heartbeat.mul_f64(DECAY.div_duration_f64(DECAY.saturating_add(elapsed)));
         match self {
             Self::Quorum(latency) if leads => latency.max(decayed),

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::config::Timing;
 use super::links::{Links, Sample};
-use super::runtime::RaftInstant;
 use crate::ids::NodeId;
+use crate::raft::runtime::RaftInstant;
 use crate::runtime::{self, Instant};
 
 /// The timing of a node as it follows links and disks.
@@ -48,7 +48,7 @@ impl Clock {
 
 impl Pace {
     /// Begins with the configured `timing`.
-    pub(super) fn new(timing: Timing) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         let since = runtime::now();
         Self {
             clock: Mutex::new(Clock {
@@ -66,7 +66,7 @@ impl Pace {
         self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn links(&self) -> MutexGuard<'_, Links> {
+    pub(crate) fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -75,7 +75,7 @@ impl Pace {
     }
 
     /// Whether a leader has given this node its interval within the last `period`.
-    pub(super) fn has_followed(&self, period: Duration) -> bool {
+    pub(crate) fn has_followed(&self, period: Duration) -> bool {
         let followed = *self.followed();
         followed.is_some_and(|at| runtime::now() - at < period)
     }
@@ -100,12 +100,12 @@ impl Pace {
     }
 
     /// The round trip to `node` and an fsync on each side. Zero if they are unknown.
-    pub(super) fn latency(&self, node: NodeId) -> Duration {
+    pub(crate) fn latency(&self, node: NodeId) -> Duration {
         self.links().latency(node).unwrap_or_default()
     }
 
     /// The reading of openraft's clock.
-    pub(super) fn now(&self) -> RaftInstant {
+    pub(crate) fn now(&self) -> RaftInstant {
         // The real clock is read under the lock, so that no reading is earlier than another.
         let clock = self.clock();
         clock.read(runtime::now())
@@ -123,7 +123,7 @@ impl Pace {
 
     /// Notes the response of `node` to a call that `began`. The peer says for how many microseconds
     /// it held the call, and how many its fsync takes.
-    pub(super) fn note(&self, node: NodeId, began: Instant, held_micros: u64, sync_micros: u64) {
+    pub(crate) fn note(&self, node: NodeId, began: Instant, held_micros: u64, sync_micros: u64) {
         let sample = Sample {
             began,
             ended: runtime::now(),
@@ -134,19 +134,19 @@ impl Pace {
     }
 
     /// The interval that a leader gives to `node`, in microseconds.
-    pub(super) fn micros_for(&self, node: NodeId) -> u64 {
+    pub(crate) fn micros_for(&self, node: NodeId) -> u64 {
         micros(self.timing_to(node).heartbeat())
     }
 
     /// Takes the interval that a leader has given, within this node's own bounds.
-    pub(super) fn follow(&self, heartbeat_micros: u64) {
+    pub(crate) fn follow(&self, heartbeat_micros: u64) {
         *self.followed() = Some(runtime::now());
         let mut clock = self.clock();
         clock.set(Duration::from_micros(heartbeat_micros), runtime::now());
     }
 
     /// Moves the interval by the samples of the node `me`, `elapsed` after the last step.
-    pub(super) fn adapt(
+    pub(crate) fn adapt(
         &self,
         me: NodeId,
         voters: &[BTreeSet<NodeId>],
@@ -160,18 +160,18 @@ impl Pace {
     }
 
     /// Stops the heartbeats of this node in `term`, or lets them go on.
-    pub(super) fn pause_in(&self, term: Option<u64>) {
+    pub(crate) fn pause_in(&self, term: Option<u64>) {
         self.paused_term.store(term.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Whether this node's heartbeats are stopped in `term`.
-    pub(super) fn is_paused_in(&self, term: u64) -> bool {
+    pub(crate) fn is_paused_in(&self, term: u64) -> bool {
         term != 0 && self.paused_term.load(Ordering::Relaxed) == term
     }
 }
 
 /// A duration as messages carry it.
-pub(super) fn micros(duration: Duration) -> u64 {
+pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 

@@ -7,10 +7,10 @@ use std::io;
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
-use super::convert::{self, LAST_NUMBER};
-use super::types::{Entry, LogId, Types, Vote, term_of};
 use crate::ids::NodeId;
 use crate::proto::peer;
+use crate::raft::convert::{self, LAST_NUMBER};
+use crate::raft::types::{Entry, LogId, Types, Vote, term_of};
 
 /// An append from the wire. `own` is the vote that this node holds.
 ///

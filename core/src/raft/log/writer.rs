@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt as _;
 
-use super::journal::{Journal, Piggyback, Recycling, Step};
-use super::log::{LogShared, failed};
-use super::log_memory::Job;
+use super::memory::Job;
+use super::segments::{Journal, Piggyback, Recycling, Step};
+use super::{LogShared, failed};
 use crate::event::Event;
 use crate::runtime::fault_point;
 use crate::runtime::{self, Task, Worker};
@@ -40,7 +40,7 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
         if !matches!(written, Ok(0)) {
             let took = runtime::now() - began;
             shared.sync_times.observe(took);
-            let took = super::pace::micros(took);
+            let took = crate::raft::timing::pace::micros(took);
             let usual = shared.sync_micros.swap(took, Ordering::Relaxed).min(took);
             shared.usual_sync_micros.store(usual, Ordering::Relaxed);
         }

@@ -9,17 +9,17 @@ use crate::runtime::Instant;
 
 /// How the calls to one peer went lately.
 #[derive(Default)]
-pub(super) struct Reachability {
+pub(crate) struct Reachability {
     failing_since: Option<Instant>,
     /// Whether the peer's silence has been logged.
     logged: bool,
     /// The total number of failed calls.
-    pub(super) failures: u64,
+    pub(crate) failures: u64,
 }
 
 /// A change that is worth a line in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     /// The peer has timed out.
     Lost,
     /// The peer responds again.
@@ -28,7 +28,7 @@ pub(super) enum Change {
 
 impl Reachability {
     /// Notes the outcome of a call.
-    pub(super) fn note(
+    pub(crate) fn note(
         &mut self,
         responded: bool,
         now: Instant,

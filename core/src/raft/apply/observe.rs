@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use crate::event::{Event, SqlVersion};
+use crate::proto::store::command::Body;
 use crate::proto::store::sql_command::Action;
-use crate::proto::store::{Command, LeaseTimeLeft, LogId, Membership, command::Body};
+use crate::proto::store::{Command, LeaseTimeLeft, LogId, Membership};
 use crate::runtime;
 use crate::state::{Batch, Response, State, StateError, SystemResponse};
 

@@ -26,14 +26,15 @@ use openraft::storage::{
     ApplyResponder, EntryResponder, RaftLogReader as _, RaftSnapshotBuilder, RaftStateMachine,
 };
 
-use super::apply_batch::{Batch, changes_rights, check_known};
+use super::batch::{Batch, changes_rights, check_known};
 use super::deferred_commit::DeferredCommit;
-use super::invariants::StateProgress;
-use super::log::Log;
+use super::observe;
 use super::snapshot::Content;
-use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, term_of};
-use super::{convert, observe};
 use crate::event::Event;
+use crate::raft::convert;
+use crate::raft::invariants::StateProgress;
+use crate::raft::log::Log;
+use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, term_of};
 use crate::runtime::{self, Worker, watch};
 use crate::runtime::{fault_point, planted};
 use crate::state::{Applied, LAYOUT, Snapshots, State, StateError};
@@ -122,7 +123,7 @@ impl StateMachine {
     }
 
     /// How far this state has come, for the log's checks.
-    pub(super) fn positions(&self) -> StateProgress {
+    pub(crate) fn positions(&self) -> StateProgress {
         self.positions.clone()
     }
 
@@ -422,9 +423,9 @@ mod tests {
     use crate::ids::NodeId;
     use crate::proto::etcdserverpb::PutRequest;
     use crate::proto::store::command::Body;
-    use crate::raft::journal::tests::{create, flip};
-    use crate::raft::journal::{Piggyback, Step};
-    use crate::raft::snapshot::Incoming;
+    use crate::raft::apply::snapshot::Incoming;
+    use crate::raft::log::segments::tests::{create, flip};
+    use crate::raft::log::segments::{Piggyback, Step};
     use crate::raft::types::{Payload, log_id};
     use crate::state::command;
     use crate::storage::sqlite::OpenMode;

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 
-use super::types::Entry;
-use super::{convert, observe};
+use super::observe;
 use crate::event::Event;
 use crate::proto::store;
+use crate::raft::convert;
+use crate::raft::types::Entry;
 use crate::runtime;
 use crate::state::{Durability, Response, State, StateError, check, decode, is_brief};
 
@@ -24,23 +25,23 @@ const BRIEF_ENTRIES: usize = 16;
 const BRIEF_BYTES: usize = 64 << 10;
 
 /// The result of applying one part of a batch.
-pub(super) struct AppliedPart {
+pub(crate) struct AppliedPart {
     /// The response to each entry, if a client waits for it.
-    pub(super) responses: Vec<Option<Response>>,
+    pub(crate) responses: Vec<Option<Response>>,
     /// The last of the entries.
-    pub(super) last: store::LogId,
+    pub(crate) last: store::LogId,
     /// The bytes of their commands.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The entries that are yet to be applied.
-    pub(super) rest: Option<Batch>,
-    pub(super) revision: i64,
-    pub(super) about_the_cluster: bool,
+    pub(crate) rest: Option<Batch>,
+    pub(crate) revision: i64,
+    pub(crate) about_the_cluster: bool,
     /// Events for a simulator. None in production.
-    pub(super) events: Vec<Event>,
+    pub(crate) events: Vec<Event>,
 }
 
 /// Decoded entries that are applied together.
-pub(super) struct Batch {
+pub(crate) struct Batch {
     entries: VecDeque<DecodedEntry>,
 }
 
@@ -54,7 +55,7 @@ struct DecodedEntry {
 }
 
 impl Batch {
-    pub(super) fn new<T>(entries: &[(Entry, Option<T>)]) -> Result<Self, StateError> {
+    pub(crate) fn new<T>(entries: &[(Entry, Option<T>)]) -> Result<Self, StateError> {
         let decoded = entries.iter().map(|(entry, responder)| {
             let id = convert::log_id_out(&entry.log_id);
             let command = entry.payload.command.clone();
@@ -82,7 +83,7 @@ impl Batch {
     }
 
     /// Whether applying takes a few microseconds only.
-    pub(super) fn is_brief(&self) -> bool {
+    pub(crate) fn is_brief(&self) -> bool {
         let brief = |command: &Option<store::Command>| command.as_ref().is_none_or(is_brief);
         self.entries.len() <= BRIEF_ENTRIES
             && self.bytes() <= BRIEF_BYTES
@@ -93,7 +94,7 @@ impl Batch {
     }
 
     /// Applies the entries, or the first of them when their responses are large.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         mut self,
         state: &mut State,
         may_hold: bool,
@@ -158,7 +159,7 @@ impl Batch {
 ///
 /// # Errors
 /// [`StateError::UnknownCommand`].
-pub(super) fn check_known(entry: &Entry) -> Result<(), StateError> {
+pub(crate) fn check_known(entry: &Entry) -> Result<(), StateError> {
     match &entry.payload.command {
         Some(command) => check(convert::log_id_out(&entry.log_id), command),
         None => Ok(()),
@@ -166,7 +167,7 @@ pub(super) fn check_known(entry: &Entry) -> Result<(), StateError> {
 }
 
 /// Whether an entry has a command about users, roles or authentication.
-pub(super) fn changes_rights(entry: &Entry) -> bool {
+pub(crate) fn changes_rights(entry: &Entry) -> bool {
     let id = convert::log_id_out(&entry.log_id);
     let command = entry.payload.command.clone();
     let command = command.and_then(|bytes| decode(id, bytes).ok());

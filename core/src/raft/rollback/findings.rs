@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::election_restriction::ElectionRestriction;
-use super::journal::PeerPosition;
 use crate::ids::NodeId;
 use crate::membership::assessment::quorum;
 use crate::membership::{MemberView, Role};
+use crate::raft::log::segments::PeerPosition;
 use crate::runtime::Instant;
 
 /// How long the check is delayed by a claim from a member that, by the local view, receives no log.

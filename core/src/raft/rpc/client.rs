@@ -19,17 +19,17 @@ use tonic::{Request, Status};
 
 use super::append_stream::AppendStream;
 use super::commit_notices::with_notices_held;
-use super::config::LONGEST_ROUND_TRIP;
-use super::convert;
-use super::journal::PeerPosition;
-use super::log::Log;
 use super::peers::{Client, Peers};
-use super::snapshot::{Content, Outgoing};
-use super::types::{Entry, Snapshot, Types, Vote, term_of};
 use crate::ids::NodeId;
 use crate::metrics::Histogram;
 use crate::proto::peer::{self, append_response, snapshot_request};
 use crate::proto::store;
+use crate::raft::apply::snapshot::{Content, Outgoing};
+use crate::raft::convert;
+use crate::raft::log::Log;
+use crate::raft::log::segments::PeerPosition;
+use crate::raft::timing::config::LONGEST_ROUND_TRIP;
+use crate::raft::types::{Entry, Snapshot, Types, Vote, term_of};
 use crate::runtime::{self, Elapsed};
 use crate::runtime::{fails, fault_point};
 use crate::state::Applied;
@@ -292,7 +292,7 @@ impl RaftNetworkV2<Types> for Sender {
         // A peer responds only when everything that it accepted before is on its disk. So an append
         // without entries also acknowledges the previous entry, whose own response may have been
         // lost.
-        let acknowledged = |last: Option<super::types::LogId>| {
+        let acknowledged = |last: Option<crate::raft::types::LogId>| {
             if let Some(last) = last {
                 let last = (term_of(&last), last.index);
                 self.log.remember(self.target, PeerPosition { term, last });

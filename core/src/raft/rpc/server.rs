@@ -13,23 +13,23 @@ use openraft::raft::{
 };
 use tonic::Status;
 
-use super::apply_batch::check_known;
-use super::convert;
-use super::divergence::Divergence;
-use super::journal::PeerPosition;
 use super::message_checks::{append_in, check_led, named_ids, vote_in};
-use super::pace::micros;
-use super::proposer::{ProposeError, Proposer};
-use super::read_index::{ReadError, ReadIndex};
-use super::replica::Replica;
 use super::response_codec::response_out;
-use super::stores::StartError;
-use super::types::{LogId, NodeRaft, Snapshot, SnapshotMeta, Types, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::proto::peer::{
     self, append_response, propose_outcome, read_index_response, snapshot_request,
 };
+use crate::raft::apply::batch::check_known;
+use crate::raft::convert;
+use crate::raft::log::segments::PeerPosition;
+use crate::raft::proposer::{ProposeError, Proposer};
+use crate::raft::read_index::{ReadError, ReadIndex};
+use crate::raft::replica::Replica;
+use crate::raft::rollback::divergence::Divergence;
+use crate::raft::stores::StartError;
+use crate::raft::timing::pace::micros;
+use crate::raft::types::{LogId, NodeRaft, Snapshot, SnapshotMeta, Types, Vote};
 use crate::runtime;
 use crate::tls::handshake::Peer;
 use crate::transport::Messages;

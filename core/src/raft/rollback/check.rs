@@ -34,19 +34,19 @@ use futures_util::future::join_all;
 use openraft::raft::VoteRequest;
 use tonic::Request;
 
-use super::config::{LONGEST_ROUND_TRIP, Timing};
-use super::convert;
-use super::instance::CurrentInstance;
-use super::journal::PeerPosition;
-use super::pace::micros;
-use super::peers::Peers;
-use super::rollback_findings::{Findings, PeerReport, Verdict};
-use super::stores::StartError;
-use super::types::{LogId, Vote, term_of};
+use super::findings::{Findings, PeerReport, Verdict};
 use crate::event::Event;
 use crate::ids::{LogIndex, NodeId};
 use crate::membership::MemberView;
 use crate::proto::{peer, store};
+use crate::raft::convert;
+use crate::raft::instance::CurrentInstance;
+use crate::raft::log::segments::PeerPosition;
+use crate::raft::rpc::peers::Peers;
+use crate::raft::stores::StartError;
+use crate::raft::timing::config::{LONGEST_ROUND_TRIP, Timing};
+use crate::raft::timing::pace::micros;
+use crate::raft::types::{LogId, Vote, term_of};
 use crate::runtime::{self, Instant, watch};
 
 /// How long to wait for a silent leader, as a multiple of [`RollbackCheck::timeout`]. On a LAN that
@@ -69,7 +69,7 @@ pub struct RollbackCheck {
 }
 
 impl RollbackCheck {
-    pub(super) fn new(instance: Arc<CurrentInstance>, peers: Arc<Peers>) -> Self {
+    pub(crate) fn new(instance: Arc<CurrentInstance>, peers: Arc<Peers>) -> Self {
         Self {
             instance,
             peers,
@@ -84,7 +84,7 @@ impl RollbackCheck {
     }
 
     /// Clears the findings of an earlier instance.
-    pub(super) fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.told.send_if_modified(|told| {
             told.clear();
             false
@@ -281,7 +281,7 @@ impl RollbackCheck {
 
     /// Responds to `node`, which asks for its remembered position and sends its own report in
     /// `memory`. Returns None while this node keeps no log.
-    pub(super) fn respond(
+    pub(crate) fn respond(
         &self,
         node: NodeId,
         memory: Option<&peer::Memory>,
@@ -334,7 +334,7 @@ impl RollbackCheck {
     }
 
     /// Remembers the position that `node` has on its disk.
-    pub(super) fn remember(&self, node: NodeId, position: PeerPosition) {
+    pub(crate) fn remember(&self, node: NodeId, position: PeerPosition) {
         self.instance
             .with(|instance| instance.log.remember(node, position));
     }
@@ -346,7 +346,7 @@ impl RollbackCheck {
 
     /// Lets this node vote. Either its log and vote match what its peers remember, or its stores
     /// are new and no peer can remember anything.
-    pub(super) fn pass(&self) {
+    pub(crate) fn pass(&self) {
         self.instance.with(|instance| instance.log.allow_votes());
         self.allow_elections();
     }
@@ -367,7 +367,7 @@ impl RollbackCheck {
 
     /// Whether a candidate whose log ends with `last` has the entries that this node may have
     /// forgotten.
-    pub(super) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
+    pub(crate) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
         let last = last.map_or((0, 0), |last| (term_of(last), last.index));
         self.findings().restriction.allows(runtime::now(), last)
     }

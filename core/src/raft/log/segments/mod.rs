@@ -3,7 +3,7 @@
 //! This module is synchronous and implements no trait of openraft. The log is a sequence of records
 //! in *segments*. A segment is filled with zeros before its first use and recycled afterwards, so
 //! an fsync writes no metadata. One call of [`Journal::write`] is one *batch*: one write and one
-//! fsync, whatever the number of steps in it. [`super::log`] decides what goes together.
+//! fsync, whatever the number of steps in it. [`super`] decides what goes together.
 //!
 //! * A batch begins in a block of its own, so a torn write cannot harm an earlier batch.
 //! * A batch counts wholly or not at all. It names the position that was synced before it. So the
@@ -18,26 +18,26 @@
 //! | `format.rs` | the bytes of headers, records and batches; pure |
 //! | `index.rs` | what the records add up to, and where each entry is; pure |
 //! | `replay.rs` | reads segments into an index, and tells damage from a torn end; pure |
-//! | `segments.rs` | the files: how segments are prepared, retired and recycled |
+//! | `files.rs` | the files: how segments are prepared, retired and recycled |
 //! | `reader.rs` | reads entries, also those of a damaged log |
 //! | `tests.rs` | golden bytes, and damaged files |
 
+mod files;
 mod format;
 mod index;
 mod reader;
 mod replay;
-mod segments;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use self::files::{Segment, Segments};
 use self::format::{Position, Record};
 use self::index::Index;
 pub use self::reader::{Inspection, JournalReader};
 use self::replay::Damage;
-use self::segments::{Segment, Segments};
-use super::types::{Entry, LogId, Vote};
 use crate::ids::NodeId;
+use crate::raft::types::{Entry, LogId, Vote};
 use crate::runtime::{Disk, planted};
 use crate::storage::file_names::LOG_HEAD;
 use crate::storage::sqlite::{DatabaseError, Databases, OpenMode, Registration};
@@ -296,4 +296,4 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
