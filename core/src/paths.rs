@@ -5,7 +5,7 @@
 //! | `etcd/endpoint.rs` | the paths that the client port serves and that a spare forwards |
 //! | `etcd/router.rs` | the right that a call of the etcd API requires |
 //! | `etcd/gateway/mod.rs` | the gRPC method behind a JSON path |
-//! | `node/members/access.rs` | the nodes that may call a path at the peers' port |
+//! | `node/services/access.rs` | the nodes that may call a path at the peers' port |
 //! | `core/tests/members/forwarding.rs` | the paths that it calls at every role |
 //!
 //! A path without a row is refused at both ports. So a new method needs a row here, and a test

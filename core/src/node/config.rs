@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clients::jwt::Jwt;
 pub use super::guards::compactor::Retention;
+use super::jwt::Jwt;
 use crate::etcd::ApiSettings;
 use crate::membership::{Address, Policy};
 use crate::raft::timing::config::Timing;

@@ -30,6 +30,7 @@ use crate::proto::admin::{
 };
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
+use crate::runtime::BoxFuture;
 use crate::runtime::{BoxFuture, watch};
 use crate::storage::data_dir::{Directory, NodeRecord};
 use crate::tls::{Authority, ClientPort};
@@ -244,5 +245,14 @@ impl NodeHandle {
     /// Completes when this node has been removed from its cluster.
     pub fn wait_gone(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.changes.wait_until_removed())
+    }
+
+    /// Lets the status page show Kubernetes. `ask` returns the JSON that `quorate status` has about
+    /// it. A second call has no effect.
+    pub fn show_kubernetes(
+        &self,
+        ask: impl Fn() -> BoxFuture<'static, Option<String>> + Send + Sync + 'static,
+    ) {
+        let _ = self.status.kubernetes.set(Box::new(ask));
     }
 }

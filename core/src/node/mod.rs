@@ -1,19 +1,25 @@
 //! A node: its directory, its identity, its replica, the services, and the tasks beside them.
 //!
-//! | file | what it holds |
+//! This file has [`Node`]: the order in which all parts start and stop. A part imports only from the
+//! parts above it in this table, and never from this file.
+//!
+//! | part | what it holds |
 //! |---|---|
-//! | `mod.rs` | [`Node`]: the order in which all of it starts and stops |
-//! | `config.rs` | a node's configuration |
-//! | `handle.rs` | [`NodeHandle`]: the parts of a running node |
-//! | `context.rs` | what these parts share |
-//! | `background.rs` | the list of background tasks, and the short ones |
+//! | `error.rs` | why a node does not start |
+//! | `listen.rs` | opens a port |
 //! | `lasting_failure.rs` | a task that retries logs its failure once |
-//! | `clients/` | what a node does for the clients of the etcd API |
+//! | `jwt.rs` | user tokens in the form of JWT |
+//! | `config.rs` | a node's configuration |
 //! | `directory/` | the ways in which a data directory gets its content: first start, join, recovery and restore |
 //! | `discovery/` | who the members are, where they are, and which of them leads |
-//! | `members/` | how members are admitted, authorized, given roles and removed |
-//! | `guards/` | tasks that keep a node safe when its disk fails or fills |
+//! | `guards/` | tasks that keep a node safe when its disk fills |
+//! | `context.rs` | what the parts of a running node share |
+//! | `members/` | how members are admitted, given roles and removed |
 //! | `sql/` | the SQL databases and their port |
+//! | `clients/` | what a node does for the clients of the etcd API |
+//! | `handle.rs` | [`NodeHandle`]: the parts of a running node |
+//! | `services/` | what members and operators call |
+//! | `background/` | the tasks that run beside the services |
 
 mod background;
 mod clients;
@@ -21,10 +27,14 @@ pub mod config;
 mod context;
 mod directory;
 mod discovery;
+mod error;
 mod guards;
 mod handle;
+pub mod jwt;
 mod lasting_failure;
+mod listen;
 mod members;
+mod services;
 mod sql;
 
 use std::io;
@@ -34,13 +44,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub use clients::etcd_backend::CLIENT_SCANS;
-pub use clients::jwt;
 pub use directory::join::{Wipe, join};
-pub use directory::revision_jump::JumpError;
 pub use directory::{recover, restore};
+pub use error::{JumpError, NodeError};
 pub use handle::NodeHandle;
 pub use members::admission::{Invitation, InviteError};
-pub use members::{access, admin_service};
+pub use services::{access, admin_service};
 
 use crate::etcd::{AllowedHosts, ClientApi, MAX_HEADER_BYTES, MAX_STREAMS};
 use crate::event::Event;
@@ -64,6 +73,7 @@ use crate::storage::sqlite::DatabaseError;
 use crate::tls::handshake::NodeTls;
 use crate::tls::{ClientPort, TlsError};
 use crate::transport::{Handler, Http1, Secure, ServerOptions, Strangers, Windows, serve};
+use background::raft_keeper::RaftKeeper;
 use clients::client_gateway::ClientGateway;
 use clients::etcd_backend::EtcdBackend;
 use clients::forwarding_slots::ForwardingSlots;
@@ -75,9 +85,9 @@ use directory::first_start;
 use directory::identity::{self, StartingNode};
 use discovery::peer_port::PeerPort;
 use guards::quota_guard::QuotaGuard;
-use guards::raft_keeper::RaftKeeper;
-use members::access::{AccessControl, Services};
-use members::membership_service::MembershipService;
+use listen::listen;
+use services::access::{AccessControl, Services};
+use services::membership_service::MembershipService;
 use sql::SqlListener;
 
 /// Connections at the peers' port at a time: a cluster of a hundred nodes has a few hundred.
@@ -107,61 +117,6 @@ const STRANGERS: Strangers = Strangers {
     max_concurrent_streams: 4,
     life: Duration::from_secs(20),
 };
-
-/// Why a node did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// The data directory does not allow it.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// An address cannot be listened on.
-    #[error("cannot listen on {address}: {error}")]
-    Listen {
-        /// The address.
-        address: String,
-        /// Why.
-        #[source]
-        error: io::Error,
-    },
-    /// The node finds its address itself, and none leads to the other members.
-    #[error(
-        "this machine has no route to the other members: connect it to their network, or give --listen-peer HOST:PORT"
-    )]
-    NoAddress,
-    /// The replica cannot be started.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// Keys and certificates cannot be made or used.
-    #[error("keys and certificates: {0}")]
-    Tls(#[from] TlsError),
-    /// The leader has to be asked first whether it counts on what this node holds.
-    #[error("no leader answers whether this node may begin with an empty log")]
-    Unasked,
-    /// The machine's clock is wrong, and a new cluster's certificates would be too.
-    #[error("{0}")]
-    Clock(String),
-    /// A restore or a recovery has no revision to begin with.
-    #[error(transparent)]
-    Jump(#[from] JumpError),
-    /// The cluster does not take this node.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    /// During a restore or a recovery, the state rejected a command that every state accepts.
-    #[error("the state refused: {0}")]
-    Rejected(String),
-}
-
-impl From<StateError> for NodeError {
-    fn from(error: StateError) -> Self {
-        Self::Start(error.into())
-    }
-}
-
-impl From<DatabaseError> for NodeError {
-    fn from(error: DatabaseError) -> Self {
-        Self::Start(error.into())
-    }
-}
 
 /// A running node.
 pub struct Node {
@@ -553,13 +508,4 @@ fn advertised_hosts(config: &NodeConfig) -> AllowedHosts {
     let advertised = addresses(&config.advertise_client);
     let names = advertised.iter().map(|address| address.host().to_owned());
     AllowedHosts::Only(names.collect())
-}
-
-async fn listen(address: &str) -> Result<Box<dyn Listener>, NodeError> {
-    runtime::listen(address)
-        .await
-        .map_err(|error| NodeError::Listen {
-            address: address.to_owned(),
-            error,
-        })
 }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tonic::Code;
 
-use super::jwt::Jwt;
 use super::lease_keeper::LeaseKeeper;
 use super::node_metrics::NodeMetrics;
 use super::user_tokens::UserTokens;
@@ -18,6 +17,7 @@ use crate::etcd_file::Export;
 use crate::ids::{LeaseId, NodeId, Revision, Term};
 use crate::metrics::Exposition;
 use crate::node::guards::quota_guard::QuotaGuard;
+use crate::node::jwt::Jwt;
 use crate::node::members::member_changes::MemberChanges;
 use crate::proto::admin::RemoveNodeRequest;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmType, Member, RangeRequest, RangeResponse};

@@ -7,7 +7,7 @@
 //! | `forwarding_slots.rs` | how many requests a spare forwards at a time |
 //! | `index_stamps.rs` | the log index behind a forwarded response |
 //! | `etcd_backend.rs` | the node behind the etcd services |
-//! | `user_tokens.rs`, `jwt.rs` | tokens of users who have shown their password |
+//! | `user_tokens.rs` | tokens of users who have shown their password |
 //! | `lease_keeper.rs` | on the leader: counts the time of leases and revokes those that expire |
 //! | `renewal_relay.rs` | on a follower: passes renewals to the leader in batches |
 //! | `node_metrics.rs`, `process_metrics.rs` | the node's part of `/metrics` |
@@ -17,7 +17,6 @@ pub(super) mod client_gateway;
 pub(super) mod etcd_backend;
 pub(super) mod forwarding_slots;
 pub(super) mod index_stamps;
-pub mod jwt;
 pub(super) mod lease_keeper;
 pub(super) mod node_metrics;
 pub(super) mod overview;

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
 use crate::membership::Role;
-use crate::node::NodeHandle;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
 use crate::runtime::{self, BoxFuture, Instant};
@@ -26,20 +25,6 @@ const STATUS_LIFE: Duration = Duration::from_secs(1);
 
 /// How long the leader may take. The page waits longer for this node.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Gets the state of Kubernetes as JSON, within a bounded time. `None` if it does not run.
-pub(crate) type AskKubernetes = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
-
-impl NodeHandle {
-    /// Lets the status page show Kubernetes. `ask` returns the JSON that `quorate status` has about
-    /// it. A second call has no effect.
-    pub fn show_kubernetes(
-        &self,
-        ask: impl Fn() -> BoxFuture<'static, Option<String>> + Send + Sync + 'static,
-    ) {
-        let _ = self.status.kubernetes.set(Box::new(ask));
-    }
-}
 
 /// Collects what the status page shows.
 pub(crate) struct Overview {

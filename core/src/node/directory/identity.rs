@@ -18,14 +18,14 @@
 
 use rustls::pki_types::CertificateDer;
 
+use super::stored_view::view_of;
 use super::surviving_log::SurvivingLog;
 use crate::ids::{ClusterId, Epoch, Identity, LogIndex, NodeId};
 use crate::join::bootstrap;
 use crate::join::identity_files::{IdentityFiles, IdentityParts, certificates_of};
 use crate::membership::MemberView;
-use crate::node::NodeError;
 use crate::node::config::NodeConfig;
-use crate::node::discovery::known_members::view_of;
+use crate::node::error::NodeError;
 use crate::proto::store;
 use crate::raft::log::segments::Inspection;
 use crate::raft::stores::StartError;

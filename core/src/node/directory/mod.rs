@@ -15,6 +15,7 @@
 //! | `next_epoch.rs` | the commands that begin the cluster's next epoch |
 //! | `own_entries.rs` | writes a new log without Raft |
 //! | `identity.rs` | loads the node's identity from its directory, and replaces lost parts |
+//! | `stored_view.rs` | the member view that the tables of a state describe |
 //! | `node_record.rs` | `identity.json` of a running node |
 
 pub(super) mod first_start;
@@ -26,5 +27,6 @@ pub(super) mod own_entries;
 pub mod recover;
 pub mod restore;
 pub(super) mod revision_jump;
+pub(super) mod stored_view;
 pub(super) mod surviving_log;
 pub(super) mod survivor;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use prost::Message as _;
 
 use crate::ids::NodeId;
-use crate::node::NodeError;
+use crate::node::error::NodeError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, Caller, Command};
 use crate::raft::convert;

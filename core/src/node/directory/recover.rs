@@ -25,6 +25,7 @@ use super::identity::{credentials, find_authority, new_id, record_from_state, vi
 use super::next_epoch::{Successor, admission, epoch_after, recovery};
 use super::own_entries;
 use super::revision_jump::first_revision;
+use super::stored_view::view_of;
 use super::surviving_log::SurvivingLog;
 use super::survivor::other_members;
 pub use super::survivor::{Extent, Heard, OtherMember, Survivor, judge};
@@ -36,8 +37,7 @@ use crate::join::joiner::Membership;
 use crate::join::line::KubernetesHint;
 use crate::join::{JoinLine, Token, bootstrap};
 use crate::membership::{MemberView, SharedView, addresses};
-use crate::node::NodeError;
-use crate::node::discovery::known_members::view_of;
+use crate::node::error::NodeError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{Member, Role, TrustSet};
 use crate::raft::rpc::peers::Peers;

@@ -6,36 +6,13 @@
 //! clock stays ahead of every history that began by this rule or at revision 1.
 
 use crate::ids::Revision;
+use crate::node::error::JumpError;
 use crate::runtime::WallTime;
 use crate::state::HIGHEST_JUMP;
 
 /// The beginning of the year 2100. A later clock is taken to be wrong: its revision would be above
 /// those of all restores with a right clock.
 const LATEST: WallTime = WallTime::from_millis(4_102_444_800_000);
-
-/// Why there is no revision to begin with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JumpError {
-    /// The clock is far in the future.
-    #[error(
-        "this machine's clock shows {0}, and the new revision follows from it: set the clock first, or give --revision"
-    )]
-    ClockAhead(WallTime),
-    /// The data have a revision that the clock has not reached.
-    #[error(
-        "the data have revision {known}, and this machine's clock ({now}) gives a lower one: set the clock first. \
-         If it is right, give --revision with a number above every revision that a client has seen"
-    )]
-    ClockBehind {
-        /// The time.
-        now: WallTime,
-        /// The revision of the data.
-        known: Revision,
-    },
-    /// The operator's revision is too low or too high.
-    #[error("--revision must be above {0}, the revision of the data, and at most {HIGHEST_JUMP}")]
-    OutOfRange(Revision),
-}
 
 /// The first revision after data of revision `known`: the `chosen` one, or that of the clock.
 pub(super) fn first_revision(

@@ -11,14 +11,10 @@
 //! | `leader.rs` | the one source for who leads; sends probes and responds to them |
 //! | `leader_table.rs` | chooses between this node's leader and the leaders that probes found |
 //! | `addresses.rs` | the addresses that a probe carries, and which of them are believed |
-//! | `leader_watch.rs` | probes while no leader responds; notices a removal, a recovery or a split |
 //! | `peer_port.rs` | this node's own addresses; opens one on the network if none is configured |
-//! | `announcer.rs` | brings this node's row of the member table up to date |
 
 mod addresses;
-pub(super) mod announcer;
 pub(super) mod known_members;
 pub(super) mod leader;
 mod leader_table;
-pub(super) mod leader_watch;
 pub(super) mod peer_port;

@@ -15,8 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::ids::NodeId;
 use crate::membership::{Address, MemberView, addresses};
-use crate::node::NodeError;
 use crate::node::config::{FindAddress, NodeConfig};
+use crate::node::error::NodeError;
+use crate::node::listen::listen;
 use crate::runtime::{BoxFuture, Listener, Stream};
 
 /// This node's peer addresses, and the means to open one on the network.
@@ -131,7 +132,7 @@ impl PeerPort {
 
     async fn listen(&self, port: &mut Option<Closed>, at: SocketAddr) -> Result<(), NodeError> {
         let address = at.to_string();
-        let listener = crate::node::listen(&address).await?;
+        let listener = listen(&address).await?;
         if let Some(closed) = port.take() {
             // The server is gone only when the node stops.
             let _ = closed.server.send(Arc::from(listener));

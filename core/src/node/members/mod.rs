@@ -1,10 +1,7 @@
-//! How members are admitted, authorized, given roles and removed.
+//! How members are admitted, given roles and removed.
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `access.rs` | authorization: which node may call which service |
-//! | `admin_service.rs` | the operator's commands |
-//! | `membership_service.rs` | what members ask of one another beside Raft |
 //! | `admission.rs` | tokens and admissions |
 //! | `certificates.rs` | a member's own certificates and their renewal |
 //! | `client_certificates.rs` | certificates of clients: issued, listed and revoked |
@@ -18,15 +15,12 @@
 //! | `status_board.rs` | the status of the cluster, and this node's own report |
 //! | `token_bucket.rs` | a limit on the rate of requests |
 
-pub mod access;
-pub mod admin_service;
 pub(super) mod admission;
 pub(super) mod certificates;
 pub(super) mod client_certificates;
 pub(super) mod member_changes;
 pub(super) mod member_clocks;
 mod member_reports;
-pub(super) mod membership_service;
 pub(super) mod role_controller;
 pub(super) mod role_transition;
 pub(super) mod rotation;

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::event::Event;
 use crate::membership::Role;
-use crate::node::NodeError;
 use crate::node::directory::node_record::RecordFile;
 use crate::node::discovery::known_members::KnownMembers;
+use crate::node::error::NodeError;
 use crate::node::lasting_failure::LastingFailure;
 use crate::raft::replica::Replica;
 use crate::raft::stores::{Stores, make_stores};

@@ -10,15 +10,18 @@ use crate::membership::Signer;
 use crate::membership::findings::{self, Finding, LeaderFacts};
 use crate::membership::rotation::KeyStatus;
 use crate::membership::status::{Availability, Status};
-use crate::node::clients::overview::AskKubernetes;
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
 use crate::proto::peer::{KeyReport, ReportResponse};
+use crate::runtime::BoxFuture;
 use crate::runtime::{self, WallTime};
 use crate::state::alarms;
 use crate::tls::Validity;
 use crate::transport::Shortages;
+
+/// Gets the state of Kubernetes as JSON, within a bounded time. `None` if it does not run.
+pub(crate) type AskKubernetes = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// The cluster's health as this node knows it, and the node's own report.
 pub(crate) struct StatusBoard {

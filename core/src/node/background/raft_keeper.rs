@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::NodeError;
 use crate::node::directory::node_record::RecordFile;
+use crate::node::error::NodeError;
 use crate::node::members::role_transition::RoleTransition;
 use crate::raft::replica::Replica;
 use crate::raft::stores::StartError;

@@ -1,5 +1,15 @@
 //! Background tasks: they run beside the services for as long as the node does. Each is one loop
 //! with one duty, and holds only what it needs.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `announcer.rs` | brings this node's row of the member table up to date |
+//! | `leader_watch.rs` | probes while no leader responds; notices a removal, a recovery or a split |
+//! | `raft_keeper.rs` | starts Raft again after an error of the disk |
+
+mod announcer;
+mod leader_watch;
+pub(super) mod raft_keeper;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +17,6 @@ use std::time::Duration;
 
 use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
-use super::discovery::{announcer, leader_watch};
 use super::guards::compactor;
 use super::guards::quota_guard::QuotaGuard;
 use super::guards::space_guard::SpaceGuard;
@@ -23,7 +32,7 @@ use crate::raft::replica::Replica;
 use crate::runtime::{self, Task};
 use crate::storage::disk_space::SpaceLimits;
 
-/// Starts every background task except [`RaftKeeper`](super::guards::raft_keeper::RaftKeeper),
+/// Starts every background task except [`RaftKeeper`](self::raft_keeper::RaftKeeper),
 /// whose end also ends the node.
 pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> Vec<Task<()>> {
     let replica = || Arc::clone(&node.context.replica);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use super::admission::refusal;
 use crate::join::TokenId;
 use crate::join::token::LONGEST_LIFE;
-use crate::node::{Invitation, NodeHandle};
+use crate::node::handle::NodeHandle;
+use crate::node::members::admission::{Invitation, refusal};
 use crate::proto::admin::{
     AddNodeReply, AddNodeRequest, ClientCertificate, ClientCertificateList,
     ClientCertificateRequest, DisableAuthRequest, Done, LeaveRequest,
