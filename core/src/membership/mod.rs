@@ -10,7 +10,7 @@
 //! | `health.rs` | what the leader has observed of each node |
 //! | `policy.rs` | the operator's settings: how many voters and standbys, and how long to wait |
 //! | `assessment.rs` | members and health at one moment, as the planner counts them |
-//! | `planner.rs` | the next step, or the reason why there is none |
+//! | `planner/` | the next step, or the reason why there is none |
 //! | `plan.rs` | the types of that plan |
 //! | `rotation.rs` | the next step of a rotation of the CAs |
 //! | `status.rs` | the cluster's status for operators |

@@ -10,6 +10,8 @@
 //! | `member_clocks.rs` | the time by the members' clocks, for tokens |
 //! | `member_changes.rs` | how a member changes its row, leaves, and is removed |
 //! | `role_controller.rs` | on the leader: carries out the planner's steps |
+//! | `role_changes.rs` | translates between the member table and Raft's membership |
+//! | `leader_observations.rs` | what the leader has seen of the members in its term |
 //! | `member_reports.rs` | the leader's status requests to the members |
 //! | `role_transition.rs` | creates and removes log and state as the node's role asks for |
 //! | `status_board.rs` | the status of the cluster, and this node's own report |
@@ -18,9 +20,11 @@
 pub(super) mod admission;
 pub(super) mod certificates;
 pub(super) mod client_certificates;
+mod leader_observations;
 pub(super) mod member_changes;
 pub(super) mod member_clocks;
 mod member_reports;
+mod role_changes;
 pub(super) mod role_controller;
 pub(super) mod role_transition;
 pub(super) mod rotation;

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use openraft::ServerState;
 
+use super::leader_observations::{Asked, LeaderObservations};
 use super::member_clocks::MemberClocks;
 use super::member_reports::{Inquiry, MemberReports};
+use super::role_changes::{repair, role_message, roles_after, standbys_after};
 use super::signing_key::SigningKey;
 use super::status_board::StatusBoard;
 use crate::event::Event;
@@ -34,12 +36,6 @@ use crate::tls::validity::NODE_LIFE;
 
 /// Interval between two rounds of the planner.
 const ROUND: Duration = Duration::from_millis(250);
-/// Interval between status requests to a member that holds data, or to a spare with an outdated
-/// member view.
-const ASK: Duration = Duration::from_secs(1);
-/// Interval between status requests to a spare with the newest member view. A cluster may have a
-/// hundred spares.
-const ASK_SPARE: Duration = Duration::from_secs(5);
 
 /// Runs the planner while this node leads, and carries out its steps.
 pub(crate) struct RoleController {
@@ -62,61 +58,6 @@ pub(crate) struct RoleController {
 struct FailedStep {
     step: String,
     error: String,
-}
-
-/// Observations of a leader.
-struct LeaderObservations {
-    /// The term in which this node leads. The observations are dropped when the term changes.
-    term: u64,
-    /// How often the cluster's tables had changed when the members were read; none before the first
-    /// read.
-    read_at: Option<u64>,
-    members: Arc<[store::Member]>,
-    health: Health,
-    /// Members that said that they hold the signing key.
-    signers: BTreeSet<NodeId>,
-    /// The members' reports of themselves.
-    reports: BTreeMap<NodeId, NodeReport>,
-    /// The last status request to each member.
-    asked: BTreeMap<NodeId, Asked>,
-    /// The status requests that have no response yet.
-    pending: MemberReports,
-}
-
-impl LeaderObservations {
-    fn new(term: u64) -> Self {
-        Self {
-            term,
-            read_at: None,
-            members: Arc::new([]),
-            health: Health::new(),
-            signers: BTreeSet::new(),
-            reports: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            pending: MemberReports::default(),
-        }
-    }
-}
-
-/// A status request to a member.
-#[derive(Clone, Copy)]
-struct Asked {
-    at: Instant,
-    /// Log index of the member view that a spare holds. `None` if it is unknown, and for members
-    /// that receive the log.
-    informed: Option<u64>,
-}
-
-impl Asked {
-    /// Whether the next status request to the member is due. `changed_at` is the log index of the
-    /// last membership change. A spare that has seen that change is asked less often.
-    fn is_over(self, changed_at: u64, now: Instant) -> bool {
-        let pace = match self.informed {
-            Some(index) if index >= changed_at => ASK_SPARE,
-            _ => ASK,
-        };
-        now.since(self.at) >= pace
-    }
 }
 
 /// Raft's state as one round sees it.
@@ -540,80 +481,4 @@ impl RoleController {
             }
         }
     }
-}
-
-/// Finds a role in the member table that Raft's membership lacks, and returns the change that makes
-/// the membership match the table. This happens when a step was interrupted before it became a log
-/// entry, or when the very first node has just been added to the table.
-fn repair(members: &[store::Member], membership: &StoredMembership) -> Option<RoleChange> {
-    // Only a standby can be missing. Voters change in the same entry as the table, so they never
-    // differ.
-    let in_raft: BTreeSet<NodeId> = membership
-        .membership()
-        .nodes()
-        .map(|(node, _)| *node)
-        .collect();
-    let voters: BTreeSet<NodeId> = membership.membership().voter_ids().collect();
-    let missing = members.iter().find(|member| {
-        member.role == i32::from(store::Role::Standby) && !in_raft.contains(&NodeId(member.id))
-    })?;
-    let roles = BTreeMap::from([(NodeId(missing.id), Role::Standby)]);
-    Some(RoleChange {
-        roles,
-        voters,
-        why: crate::membership::plan::Why::FillStandbys,
-    })
-}
-
-fn role_message(roles: &BTreeMap<NodeId, Role>) -> store::RoleChange {
-    let role = |(node, role): (&NodeId, &Role)| store::MemberRole {
-        id: node.0,
-        role: role.to_stored().into(),
-    };
-    store::RoleChange {
-        roles: roles.iter().map(role).collect(),
-    }
-}
-
-/// The standbys that Raft shall have once `change` is done.
-fn standbys_after(members: &[store::Member], change: &RoleChange) -> BTreeSet<NodeId> {
-    let role_of = |member: &store::Member| {
-        let node = NodeId(member.id);
-        change
-            .roles
-            .get(&node)
-            .copied()
-            .or_else(|| Role::from_stored(member.role))
-            .map(|role| (node, role))
-    };
-    let standbys = members
-        .iter()
-        .filter_map(role_of)
-        .filter(|(_, role)| *role == Role::Standby);
-    standbys.map(|(node, _)| node).collect()
-}
-
-/// The roles that a joint configuration leads to: its last set are the voters, and all other
-/// receivers of the log are standbys.
-fn roles_after(
-    members: &[store::Member],
-    membership: &StoredMembership,
-    voters: &BTreeSet<NodeId>,
-) -> store::RoleChange {
-    let in_raft: BTreeSet<NodeId> = membership
-        .membership()
-        .nodes()
-        .map(|(node, _)| *node)
-        .collect();
-    let role = |node: &NodeId| {
-        if voters.contains(node) {
-            Role::Voter
-        } else {
-            Role::Standby
-        }
-    };
-    let known = in_raft
-        .into_iter()
-        .filter(|node| members.iter().any(|member| member.id == node.0));
-    role_message(&known.map(|node| (node, role(&node))).collect())
 }

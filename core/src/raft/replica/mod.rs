@@ -3,6 +3,11 @@
 //! An IO error ends an openraft instance for good, so a [`Replica`] *has* an instance. When the
 //! instance ends, the replica keeps the reason for `status`, serves reads from the stored state,
 //! and opens everything anew once the disk can be written again.
+//!
+//! `life_cycle.rs` starts and ends instances. `reads.rs` opens the state for reads.
+
+mod life_cycle;
+mod reads;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -167,102 +172,6 @@ impl Replica {
     #[must_use]
     pub fn read_index(&self) -> Option<ReadIndex> {
         self.instance.with(|instance| instance.read_index.clone())
-    }
-
-    /// A committed log index. Nothing that this process has told a client is newer.
-    #[must_use]
-    pub fn highest_index(&self) -> u64 {
-        let applying = |instance: &Instance| instance.progress.applying.load(Ordering::SeqCst);
-        let applying = self.instance.with(applying).unwrap_or_default();
-        let reached = self.reached.load(Ordering::SeqCst);
-        applying.max(reached).max(self.peers.passed_on())
-    }
-
-    /// Waits until the state has the log up to `index`, and all that this process has told.
-    ///
-    /// # Errors
-    /// When the state does not get there within the request timeout.
-    pub async fn local_barrier(&self, index: u64) -> Result<(), ReadError> {
-        let index = index.max(self.peers.passed_on());
-        let closed = self.instance.with(|instance| {
-            let (barrier, index) = (&instance.local_barrier, index.max(instance.recovered));
-            (!barrier.is_open(index)).then(|| (barrier.clone(), index))
-        });
-        match closed {
-            Some(Some((barrier, index))) => {
-                // In a box, so that the future of a usual read stays small.
-                Box::pin(barrier.pass(index, self.timing().request_timeout())).await
-            }
-            None if self.reached.load(Ordering::SeqCst) < index => Err(ReadError::Late),
-            Some(None) | None => Ok(()),
-        }
-    }
-
-    /// Opens readers of the state that see everything this node has applied.
-    ///
-    /// # Errors
-    /// When the applied entries cannot be committed to the database.
-    pub async fn readers(&self) -> Result<Option<Arc<Readers>>, StateError> {
-        self.commit_applied().await?;
-        Ok(self.committed())
-    }
-
-    /// Opens readers of the state for a response to a client. They see what any instance of this
-    /// process has applied, and what an earlier run knew to be committed. Returns None if the state
-    /// does not get that far.
-    ///
-    /// The last entries that an instance applied may be lost when it ends. A read that has passed
-    /// its read index must not be served without them: that would be a stale read.
-    ///
-    /// # Errors
-    /// When what is applied cannot be committed to the database.
-    pub async fn serving_readers(&self) -> Result<Option<Arc<Readers>>, StateError> {
-        loop {
-            let turn = self.turns.load(Ordering::SeqCst);
-            if self.wait_recovered().await.is_err() {
-                return Ok(None);
-            }
-            let readers = self.readers().await?;
-            if self.uncommitted.load(Ordering::SeqCst) {
-                return Ok(None);
-            }
-            if self.turns.load(Ordering::SeqCst) == turn {
-                return Ok(readers);
-            }
-        }
-    }
-
-    /// The open transaction of the state, if there is one that may serve reads of clients.
-    #[must_use]
-    pub fn serving_transaction(&self) -> Option<DeferredCommit> {
-        // A read that meets damage ends the transaction, and Raft with it. After known damage,
-        // reads stay out of the transaction.
-        if self.problem.damage().is_some() {
-            return None;
-        }
-        let serving = |instance: &Instance| {
-            let serves = instance.deferred.is_holding() && instance.has_recovered();
-            serves.then(|| instance.deferred.clone())
-        };
-        self.instance.with(serving).flatten()
-    }
-
-    /// Readers of the state as committed to SQLite. They see every applied change of the cluster
-    /// tables, but may miss the last applied changes of the keyspace.
-    #[must_use]
-    pub fn committed(&self) -> Option<Arc<Readers>> {
-        self.readers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    async fn commit_applied(&self) -> Result<(), StateError> {
-        match self.instance.with(|instance| instance.deferred.clone()) {
-            Some(deferred) => deferred.commit().await,
-            // While Raft is being started again, readers see what they saw before.
-            None => Ok(()),
-        }
     }
 
     /// The users of the etcd API and their rights, as of the last applied entry.
@@ -457,148 +366,6 @@ impl Replica {
         }
     }
 
-    /// Opens the stores and starts Raft over them. Reads fail until the stores are open, and
-    /// everything that an earlier run left open is closed first.
-    ///
-    /// # Errors
-    /// When a store cannot be used or Raft refuses it; see [`StartError`].
-    pub async fn start(self: &Arc<Self>, stores: Stores) -> Result<(), StartError> {
-        let node = self.peers.identity().node;
-        self.release().await;
-        let OpenStores {
-            log,
-            mut state,
-            readers,
-            unmoved,
-        } = OpenStores::open(&self.databases, stores, node).await?;
-        state.show_auth(self.auth.clone());
-        let state = Arc::new(Mutex::new(state));
-        let known = log.committed().map_or(0, |id| id.index);
-        let recovered = known.max(self.reached.load(Ordering::SeqCst));
-        let deferred = DeferredCommit::new(Arc::clone(&state), runtime::worker("state-writer"));
-        let (mut machine, progress) = StateMachine::new(
-            Arc::clone(&state),
-            deferred.clone(),
-            log.clone(),
-            &self.databases,
-            unmoved,
-        );
-        log.enforce_invariants(machine.positions());
-        let caught_up = machine.catch_up().await;
-        let rights_index = caught_up.map_err(StartError::not_applied)?;
-        let timing = self.timing();
-        let mut config = timing.raft_config();
-        // This node does not stand for election before the rollback check.
-        config.enable_elect = false;
-        let config = config.validate().map_err(StartError::raft)?;
-        let network = Network {
-            peers: Arc::clone(&self.peers),
-            log: log.clone(),
-            notice_hold: timing.floor() / 10,
-        };
-        let raft = NodeRaft::new(node, Arc::new(config), network, log.clone(), machine);
-        let raft = with_pace(Arc::clone(self.peers.pace()), raft).await;
-        let raft = raft.map_err(StartError::raft)?;
-        let backoff = timing.floor() / 2;
-        let read_index = ReadIndex::new(
-            raft.clone(),
-            Arc::clone(&self.peers),
-            progress.applied.clone(),
-            backoff,
-        );
-        self.rollback_check.begin();
-        *self.instance.lock() = Some(Instance {
-            proposer: Proposer::new(
-                raft.clone(),
-                Arc::clone(&self.peers),
-                FullDisk::new(
-                    self.problem.full_flag(),
-                    self.databases.directory().to_owned(),
-                    &readers,
-                ),
-                log.unwritten(),
-                self.pause.clone(),
-                backoff,
-            ),
-            local_barrier: LocalBarrier::new(
-                progress.applied.clone(),
-                read_index.clone(),
-                rights_index,
-            ),
-            read_index,
-            raft,
-            log,
-            state,
-            deferred,
-            progress,
-            recovered,
-        });
-        self.uncommitted.store(false, Ordering::SeqCst);
-        self.turns.fetch_add(1, Ordering::SeqCst);
-        // The readers are published only after the instance, which holds `recovered`. Until the
-        // state reaches that index, it may be older than what clients have read before.
-        *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = Some(readers);
-        self.problem.set(None);
-        if stores == Stores::New {
-            self.rollback_check.pass();
-        }
-        Ok(())
-    }
-
-    /// Ends Raft and closes the stores.
-    pub async fn stop(&self) {
-        let Some(instance) = self.take_instance() else {
-            return;
-        };
-        if let Err(error) = instance.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end in order");
-        }
-        if let Err(error) = instance.log.flush().await {
-            tracing::warn!(%error, "the newest positions of peers are not on the disk");
-        }
-        let applied = *instance.progress.applied.borrow();
-        self.reached.fetch_max(applied, Ordering::SeqCst);
-        // An open transaction would keep the state from being opened again.
-        match instance.deferred.commit().await {
-            Ok(()) => self.uncommitted.store(false, Ordering::SeqCst),
-            Err(error) => {
-                tracing::warn!(%error, "the last applied commands could not be committed; the log has them");
-            }
-        }
-    }
-
-    /// Takes the instance out, and counts its end in `turns`.
-    fn take_instance(&self) -> Option<Instance> {
-        let mut instance = self.instance.lock();
-        if let Some(instance) = &*instance {
-            // Set while the lock is held. A task that finds no instance then also sees these
-            // values.
-            let applied = *instance.progress.applied.borrow();
-            self.reached.fetch_max(applied, Ordering::SeqCst);
-            self.uncommitted.store(true, Ordering::SeqCst);
-            self.turns.fetch_add(1, Ordering::SeqCst);
-        }
-        instance.take()
-    }
-
-    /// Closes the readers, and waits up to one request timeout for other users of the stores: a
-    /// request, or a snapshot that is being sent or received. If a store is still open then, the
-    /// next start fails.
-    async fn release(&self) {
-        *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        let deadline = runtime::now() + self.timing().request_timeout();
-        while self.databases.is_in_use() && runtime::now() < deadline {
-            runtime::sleep(self.timing().floor() / 4).await;
-        }
-    }
-
-    /// Ends Raft for good and closes the readers too: this node becomes a spare.
-    pub async fn close(&self) {
-        self.stop().await;
-        self.release().await;
-        self.problem.set(None);
-    }
-
     /// How long an fsync of the log takes. One slow write does not count.
     pub(super) fn usual_sync(&self) -> Duration {
         let usual = self.instance.with(|instance| instance.log.usual_sync());
@@ -638,45 +405,6 @@ impl Replica {
         let slot = Arc::clone(&self.snapshot_slot).try_lock_owned();
         let slot = slot.map_err(|_| io::Error::other("another snapshot is being received"))?;
         Ok(Incoming::new(deferred, slot))
-    }
-
-    /// Waits until this run has applied again what an earlier one knew to be committed. A restarted
-    /// state may be older than the state that has already served reads.
-    ///
-    /// # Errors
-    /// When the entries are not applied within the request timeout, for instance because the
-    /// cluster has no quorum.
-    pub async fn wait_recovered(&self) -> io::Result<()> {
-        let timeout = self.timing().request_timeout();
-        self.instance.wait_recovered(timeout).await
-    }
-
-    /// Makes point-in-time views of the state and all that is applied to it, while it is open.
-    ///
-    /// # Errors
-    /// When what is applied cannot be committed to the database.
-    pub async fn snapshots(&self) -> Result<Option<Snapshots>, StateError> {
-        self.commit_applied().await?;
-        let snapshots = self.instance.with(|instance| {
-            instance
-                .state
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .snapshots()
-        });
-        Ok(snapshots)
-    }
-
-    /// Computes the digest of everything replicated, and what it covers. Reads the whole state.
-    ///
-    /// # Errors
-    /// When the state is not open or cannot be read.
-    pub async fn digest(&self) -> io::Result<Digest> {
-        let snapshots = self.snapshots().await.map_err(io::Error::other)?;
-        let snapshots = snapshots.ok_or_else(|| io::Error::other("the state is not open"))?;
-        runtime::blocking(move || snapshots.digest())
-            .await
-            .map_err(io::Error::other)
     }
 
     /// Reports this node's status.
