@@ -8,11 +8,11 @@ use quorate_reports::{RunReport, Verdict};
 use quorate_sim::engine::{Madsim, Turmoil};
 use quorate_sim::trace::Keep;
 
-use crate::engine::EngineName;
-use crate::evidence::{Evidence, Transcript};
 use crate::judge::{Judgement, counts, judge};
 use crate::scenario::Setup;
-use crate::{processes, simulated};
+use crate::scenario::engine::EngineName;
+use crate::worlds::evidence::{Evidence, Transcript};
+use crate::worlds::{processes, simulated};
 
 /// The result of a run.
 #[derive(Debug, Clone)]

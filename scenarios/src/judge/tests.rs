@@ -10,8 +10,8 @@ use quorate_sim::progress::Stall;
 use quorate_sim::seed::Seed;
 
 use super::*;
-use crate::catalog::find;
-use crate::engine::EngineName;
+use crate::scenario::catalog::find;
+use crate::scenario::engine::EngineName;
 
 /// A call at `second` that gets this response at a revision.
 fn call(second: u64, op: Op, revision: i64, response: Response) -> Call {

@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn written_scenario_is_read_as_the_same() {
         let kinds = Vec::from_iter(Kind::all());
-        for scenario in crate::catalog::ALL.iter() {
+        for scenario in crate::scenario::catalog::ALL.iter() {
             let scenario = Scenario {
                 seed: Some(u64::MAX),
                 ..scenario.clone()

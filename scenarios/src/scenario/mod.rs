@@ -1,9 +1,16 @@
 //! A scenario as data: the content of a TOML file.
 //!
-//! `faults.rs` has the drawn and the listed faults. `file.rs` reads, checks and writes a file.
-//! `overrides.rs` has what a command line may change, and `time.rs` the form of durations.
-//! `processes.rs` says what the world of real processes can run. `sql.rs` has the clients of SQL.
+//! | file | what it holds |
+//! |---|---|
+//! | `faults.rs`, `workload.rs`, `sql.rs` | the tables for faults, and for the clients of keys and of SQL |
+//! | `file.rs`, `time.rs` | reads, checks and writes a file; the form of durations |
+//! | `overrides.rs` | what a command line may change |
+//! | `catalog.rs` | the built-in scenarios, by name |
+//! | `engine.rs`, `processes.rs` | the worlds by name, and what real processes can run |
+//! | `setup.rs` | one run: a scenario, a seed, a world, and the options that follow |
 
+pub mod catalog;
+pub mod engine;
 mod faults;
 mod file;
 mod overrides;
@@ -29,7 +36,7 @@ pub use self::sql::{Sql, SqlWorkload};
 pub use self::time::parse_duration;
 pub use self::workload::{RequestKind, Workload};
 
-use crate::engine::EngineName;
+use crate::scenario::engine::EngineName;
 
 /// A cluster with its clients, faults and expectation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

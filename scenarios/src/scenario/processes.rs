@@ -4,7 +4,7 @@ use quorate_sim::faults::Kind;
 
 use super::file::{Wrong, line_of, wrong};
 use super::{Expect, Listed, Refusal, Scenario, Sql, Target};
-use crate::engine::PROCESS_FAULTS;
+use crate::scenario::engine::PROCESS_FAULTS;
 
 impl Scenario {
     /// This scenario for the world of real processes. A swarm then draws only what that world has,

@@ -7,7 +7,7 @@ use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 
 use super::Scenario;
-use crate::engine::EngineName;
+use crate::scenario::engine::EngineName;
 
 /// Everything that is decided before a run begins.
 #[derive(Debug, Clone)]

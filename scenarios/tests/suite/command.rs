@@ -9,7 +9,8 @@ use std::process::{Command, Output};
 
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, RunReport, SoakDocument, Verdict, json};
-use quorate_scenarios::{EngineName, Setup, catalog, run};
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::{EngineName, Setup, run};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 

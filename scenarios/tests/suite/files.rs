@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use insta::assert_snapshot;
 use quorate_reports::Verdict;
-use quorate_scenarios::shrink::shrink;
+use quorate_scenarios::soak::shrink::shrink;
 use quorate_scenarios::{EngineName, Scenario, Setup, run};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
@@ -156,7 +156,8 @@ fn failure_shrinks_to_a_small_file_that_fails() {
 
 #[test]
 fn shrinking_ends_at_its_bound() {
-    let scenario = quorate_scenarios::catalog::find("lying-disks").expect("it is built in");
+    let scenario =
+        quorate_scenarios::scenario::catalog::find("lying-disks").expect("it is built in");
     let shrunk = shrink(scenario, Seed::new(1), EngineName::Madsim, Duration::ZERO);
     assert_eq!(shrunk.expect("it fails").runs, 1);
 }

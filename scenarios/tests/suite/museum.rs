@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use quorate_reports::Verdict;
-use quorate_scenarios::catalog;
 use quorate_scenarios::museum::{Finding, NODE_TABLE, Table, checkout, in_source, plant, sources};
+use quorate_scenarios::scenario::catalog;
 
 /// Bugs that nearly every seed finds.
 const QUICK: &str = "lease.keys-outlive-it lease.renewal-ignored lock.waits-for-one-only \

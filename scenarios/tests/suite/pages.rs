@@ -15,9 +15,11 @@ use quorate_jepsen_style::check::replay::{
     Found, Header, Keys, Op, Range, Recording, Request, Response,
 };
 use quorate_reports::{RunDocument, Verdict, page};
-use quorate_scenarios::breach::{breaches, standing};
-use quorate_scenarios::evidence::Evidence;
-use quorate_scenarios::{EngineName, Run, Setup, catalog, document, run};
+use quorate_scenarios::page::document;
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::worlds::breach::{breaches, standing};
+use quorate_scenarios::worlds::evidence::Evidence;
+use quorate_scenarios::{EngineName, Run, Setup, run};
 use quorate_sim::prelude::*;
 use quorate_sim::progress::Stall;
 

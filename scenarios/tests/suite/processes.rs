@@ -14,9 +14,10 @@ use std::{fs, thread};
 
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, RunReport, Verdict, json};
-use quorate_scenarios::processes::Program;
-use quorate_scenarios::processes::sandbox::Sandbox;
-use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::worlds::processes::Program;
+use quorate_scenarios::worlds::processes::sandbox::Sandbox;
+use quorate_scenarios::{EngineName, Scenario, Setup};
 use quorate_sim::faults::Kind;
 use quorate_sim::seed::Seed;
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use quorate_reports::Verdict;
-use quorate_scenarios::{EngineName, Overrides, Run, Scenario, Setup, catalog, run};
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::{EngineName, Overrides, Run, Scenario, Setup, run};
 use quorate_sim::determinism::same;
 use quorate_sim::prelude::{HostId, Keep, Madsim, Options, Seed, in_cluster};
 use quorate_sim::world::{SimulatedTime, World};

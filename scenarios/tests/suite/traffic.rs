@@ -6,9 +6,9 @@ use std::sync::Arc;
 use quorate::raft::timing::config::Timing;
 use quorate::runtime::buggify;
 use quorate_jepsen_style::check::{Report, Verdict};
-use quorate_scenarios::heal::Heal;
+use quorate_scenarios::clients::etcd::{Endpoint, Limits, Target, Traffic};
+use quorate_scenarios::clients::heal::Heal;
 use quorate_scenarios::scenario::{RequestKind as Kind, Times, Workload};
-use quorate_scenarios::traffic::{Endpoint, Limits, Target, Traffic};
 use quorate_sim::faults::MemberChange;
 use quorate_sim::prelude::*;
 

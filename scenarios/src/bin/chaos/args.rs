@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use quorate_reports::Exit;
-use quorate_scenarios::catalog;
-use quorate_scenarios::processes::Program;
 use quorate_scenarios::scenario::Refusal;
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::worlds::processes::Program;
 use quorate_scenarios::{EngineName, Overrides, Scenario, Setup};
 use quorate_sim::seed::Seed;
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_reports::{Exit, Verdict};
-use quorate_scenarios::coverage::Coverage;
+use quorate_scenarios::scenario::catalog;
 use quorate_scenarios::scenario::parse_duration;
-use quorate_scenarios::shrink::shrink;
-use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
+use quorate_scenarios::soak::coverage::Coverage;
+use quorate_scenarios::soak::shrink::shrink;
+use quorate_scenarios::{EngineName, Scenario, Setup};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 

@@ -7,10 +7,12 @@ use std::path::Path;
 
 use quorate_jepsen_style::history::write;
 use quorate_reports::{Exit, json, page, text};
-use quorate_scenarios::processes::sandbox::{self, Sandbox};
-use quorate_scenarios::processes::{Program, needs_filter};
+use quorate_scenarios::page::document;
 use quorate_scenarios::run::not_run;
-use quorate_scenarios::{EngineName, Run, Setup, catalog, document, run};
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::worlds::processes::sandbox::{self, Sandbox};
+use quorate_scenarios::worlds::processes::{Program, needs_filter};
+use quorate_scenarios::{EngineName, Run, Setup, run};
 use quorate_sim::determinism::same;
 use quorate_sim::trace::Keep;
 

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_reports::soak::{Canary, Ending, Shard};
 use quorate_reports::{Exit, RunReport, SoakDocument, Verdict, json};
-use quorate_scenarios::coverage::Coverage;
-use quorate_scenarios::processes::sandbox::Sandbox;
-use quorate_scenarios::processes::{Program, needs_filter};
 use quorate_scenarios::run::not_run;
 use quorate_scenarios::scenario::Refusal;
+use quorate_scenarios::scenario::catalog;
+use quorate_scenarios::soak::coverage::Coverage;
 use quorate_scenarios::soak::{Schedule, Sharing, Turn};
-use quorate_scenarios::{EngineName, Scenario, Setup, catalog};
+use quorate_scenarios::worlds::processes::sandbox::Sandbox;
+use quorate_scenarios::worlds::processes::{Program, needs_filter};
+use quorate_scenarios::{EngineName, Scenario, Setup};
 use quorate_sim::seed::Seed;
 use signal_hook::consts::{SIGINT, SIGTERM};
 

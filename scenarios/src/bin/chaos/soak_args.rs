@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use quorate_scenarios::EngineName;
-use quorate_scenarios::processes::Program;
 use quorate_scenarios::soak::Shard;
+use quorate_scenarios::worlds::processes::Program;
 
 /// The options of a soak.
 #[derive(Args, Debug, Clone)]

@@ -6,7 +6,7 @@ use quorate_jepsen_style::check::replay::Recording;
 use quorate_reports::RunDocument;
 use quorate_reports::document::{Clock, Fault, LogLine};
 
-use crate::lanes::Lanes;
+use crate::page::lanes::Lanes;
 use crate::run::Run;
 use crate::scenario::Setup;
 
@@ -81,9 +81,9 @@ mod tests {
     use quorate_sim::trace::Keep;
 
     use super::*;
-    use crate::catalog::find;
-    use crate::engine::EngineName;
     use crate::run::run;
+    use crate::scenario::catalog::find;
+    use crate::scenario::engine::EngineName;
 
     #[test]
     fn page_of_a_failure_names_the_answer_who_led_and_the_fault() {

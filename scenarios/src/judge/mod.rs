@@ -19,10 +19,11 @@ use quorate_jepsen_style::check::{Checker as _, Report, Verdict};
 use quorate_jepsen_style::history::{History, Outcome};
 use quorate_reports::{Counts, RunDocument, RunReport, text};
 
-use crate::evidence::Evidence;
+use crate::judge::serving::{coverage, liveness};
 use crate::scenario::Setup;
-use crate::serving::{coverage, liveness};
+use crate::worlds::evidence::Evidence;
 
+mod serving;
 #[cfg(test)]
 mod tests;
 

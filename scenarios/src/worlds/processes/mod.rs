@@ -52,10 +52,10 @@ pub use self::program::Program;
 
 use self::cluster::Cluster;
 use self::journal::Journal;
-use crate::disturb::disturb;
-use crate::evidence::{Evidence, Transcript};
-use crate::heal::Heal;
+use crate::clients::heal::Heal;
 use crate::scenario::{Scenario, Setup};
+use crate::worlds::disturb::disturb;
+use crate::worlds::evidence::{Evidence, Transcript};
 
 /// The kinds that need nftables.
 const FILTERED: [Kind; 7] = [

@@ -22,13 +22,13 @@ use quorate_sim::host::HostId;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{Answer, SimulatedTime, SimulatedWorld, World, simulate};
 
-use crate::breach::{breaches, standing};
-use crate::disturb::disturb;
-use crate::evidence::{Evidence, Transcript};
-use crate::heal::Heal;
+use crate::clients::etcd::{Endpoint, Limits, Target, Traffic};
+use crate::clients::heal::Heal;
+use crate::clients::sql;
 use crate::scenario::{Expect, Setup};
-use crate::sql;
-use crate::traffic::{Endpoint, Limits, Target, Traffic};
+use crate::worlds::breach::{breaches, standing};
+use crate::worlds::disturb::disturb;
+use crate::worlds::evidence::{Evidence, Transcript};
 
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);

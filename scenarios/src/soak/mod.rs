@@ -1,4 +1,9 @@
 //! The runs of a soak: which scenario, seed and engine come next.
+//!
+//! [`shrink`] makes a failing run small. [`coverage`] says what many runs together have tested.
+
+pub mod coverage;
+pub mod shrink;
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -6,7 +11,7 @@ use std::str::FromStr;
 
 use quorate_sim::seed::Seed;
 
-use crate::engine::EngineName;
+use crate::scenario::engine::EngineName;
 
 /// The CPU seconds that a run is taken to cost until its scenario has been measured.
 const GUESSED_COST: f64 = 1.0;

@@ -15,10 +15,10 @@ use quorate_reports::{RunReport, Verdict};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
-use crate::engine::EngineName;
+use crate::clients::etcd::stated;
 use crate::run::{Run, run};
+use crate::scenario::engine::EngineName;
 use crate::scenario::{Expect, Faults, RequestKind, Scenario, Setup, Sql};
-use crate::traffic::stated;
 
 /// So few operations are read at a glance.
 const FEW: u64 = 10;

@@ -41,7 +41,7 @@ pub use self::record::Record;
 use self::client::Client;
 use self::record::Recorder;
 use self::stream::{Stream, TIMEOUT};
-use crate::heal::Heal;
+use crate::clients::heal::Heal;
 use crate::scenario::Setup;
 
 /// The machine of the clients. Nodes have lower numbers.

@@ -20,7 +20,7 @@ use quorate_sim::trace::Place;
 use tonic::{Code, Request, Status};
 
 use super::journal::{Journal, lock};
-use crate::traffic::{PASSWORDS, ROOT};
+use crate::clients::etcd::{PASSWORDS, ROOT};
 
 /// The time between two status requests to a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -9,7 +9,7 @@ use crate::scenario::Scenario;
 /// Embeds scenario files, each with its name.
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../catalog/", $name, ".toml")))),*]
+        &[$(($name, include_str!(concat!("../../catalog/", $name, ".toml")))),*]
     };
 }
 

@@ -61,7 +61,7 @@ use self::client::{ANN, Client, Identity};
 use self::link::Link;
 use self::plan::Plan;
 use self::shared::{Phase, Shared, State, nanoseconds};
-use crate::heal::Heal;
+use crate::clients::heal::Heal;
 use crate::scenario::{Times, Workload};
 
 /// How long a cluster without faults may take to be prepared. Links of 600 ms need half of it.

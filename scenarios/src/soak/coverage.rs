@@ -7,9 +7,9 @@ use std::fmt;
 use quorate_sim::buggify::POINTS;
 use quorate_sim::faults::Kind;
 
-use crate::catalog;
 use crate::run::Run;
 use crate::scenario::Scenario;
+use crate::scenario::catalog;
 
 /// The node's recovery paths, by the names that it reports.
 pub const RECOVERY_PATHS: [&str; 9] = [

@@ -11,7 +11,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::log::LogLine;
 use quorate_sim::trace::{Detail, Keep, Place, Trace};
 
-use crate::evidence::Evidence;
+use crate::worlds::evidence::Evidence;
 
 /// The most log lines that are kept.
 const MOST_LINES: usize = 20_000;
@@ -52,7 +52,7 @@ impl Journal {
         runtime::now() - self.started
     }
 
-    /// Adds an event to the trace. [`Lanes`](crate::lanes::Lanes) reads its kind and its detail.
+    /// Adds an event to the trace. [`Lanes`](crate::page::lanes::Lanes) reads its kind and its detail.
     pub(super) fn record(&self, place: Place, kind: &'static str, detail: String) {
         let detail = Detail::Text(detail);
         self.trace.record(self.now(), place, kind, detail);

@@ -9,8 +9,8 @@ use quorate_sim::determinism::Recording;
 use quorate_sim::log::LogLine;
 use quorate_sim::progress::Stall;
 
+use crate::clients::sql::Record;
 use crate::scenario::Listed;
-use crate::sql::Record;
 
 /// The facts by which a run is judged. All times are on the clock of the trace.
 #[derive(Debug, Clone)]

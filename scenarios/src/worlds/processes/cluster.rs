@@ -12,8 +12,8 @@ use super::Program;
 use super::journal::Journal;
 use super::monitor::{self, Hash, Monitor};
 use super::world::ProcessWorld;
-use crate::disturb::ClusterUnderTest;
 use crate::scenario::Setup;
+use crate::worlds::disturb::ClusterUnderTest;
 
 /// How soon a node has to serve after its first start.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_jepsen_style::check::replay::{Call, Recording};
 use quorate_jepsen_style::check::{Report, Verdict};
 
-use crate::breach::naming_a_node;
-use crate::evidence::Evidence;
 use crate::scenario::{Expect, Setup};
+use crate::worlds::breach::naming_a_node;
+use crate::worlds::evidence::Evidence;
 
 /// The kinds of calls that show what a cluster has kept. Clients repeat each after the heal until
 /// it succeeds.

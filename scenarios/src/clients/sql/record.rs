@@ -9,7 +9,7 @@ use quorate_jepsen_style::history::{Details, History, Moment, Operation, Outcome
 use quorate_sim::host::HostId;
 
 use super::operator::Tenants;
-use crate::heal::Heal;
+use crate::clients::heal::Heal;
 
 /// The rows of a result. Each value is text, and NULL is the empty one.
 pub(super) type Rows = Vec<Vec<String>>;

@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 
 use super::Program;
 use super::cluster::{Cluster, spawn};
-use crate::disturb::ClusterUnderTest as _;
-use crate::heal::Heal;
+use crate::clients::etcd::{Endpoint, Limits, Target, Traffic};
+use crate::clients::heal::Heal;
 use crate::scenario::Setup;
-use crate::traffic::{Endpoint, Limits, Target, Traffic};
+use crate::worlds::disturb::ClusterUnderTest as _;
 
 /// The default of etcd's `--election-timeout`.
 const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
