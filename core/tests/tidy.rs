@@ -857,3 +857,51 @@ fn a_room_of_core_imports_only_from_rooms_above_it() {
         &found,
     );
 }
+
+/// The rooms that the table at the top of a file lists, in their order.
+fn rooms_in_map(map: &Source) -> Vec<String> {
+    let doc = map.module_doc();
+    let cells = doc.lines().filter_map(|row| row.split('|').nth(1));
+    let names = cells.filter_map(|cell| cell.split('`').nth(1));
+    names.map(|name| first_name(name).to_owned()).collect()
+}
+
+fn first_name(path: &str) -> &str {
+    let mut names = path.split(|c: char| !c.is_alphanumeric() && c != '_');
+    names.next().unwrap_or_default()
+}
+
+#[test]
+fn rooms_of_the_node_and_of_the_scenarios_import_in_the_order_of_their_map() {
+    let (sources, mut found) = (sources(), BTreeSet::new());
+    for (folder, map, module) in [
+        ("core/src/node/", "mod.rs", "crate::node::"),
+        ("scenarios/src/", "lib.rs", "crate::"),
+    ] {
+        let inside = sources.iter().filter(|source| source.is("rs"));
+        let inside = inside.filter_map(|source| Some((source.path.strip_prefix(folder)?, source)));
+        let mut files = BTreeMap::from_iter(inside.filter(|(file, _)| !file.starts_with("bin/")));
+        let rooms = rooms_in_map(files.remove(map).unwrap());
+        let place = |path: &str| rooms.iter().position(|room| room == first_name(path));
+        for (file, source) in files {
+            let own = place(file).unwrap_or_else(|| panic!("{folder}{map} does not list {file}"));
+            let depth = file.trim_end_matches("/mod.rs").split('/').count();
+            let code = source
+                .product_code()
+                .map(|(at, line)| (at, line.to_owned()));
+            for (number, text) in code.chain(source.imports()) {
+                for start in [module, &"super::".repeat(depth)] {
+                    // The imports have each member of a group. A name of no room is from the map.
+                    let mut paths = text.split(start).skip(1).filter(|it| !it.starts_with('{'));
+                    if paths.any(|path| place(path).is_none_or(|other| other > own)) {
+                        found.insert(format!("{}:{number}", source.path));
+                    }
+                }
+            }
+        }
+    }
+    assert_none(
+        "A room imports only from rooms above it in the map.",
+        &Vec::from_iter(found),
+    );
+}
