@@ -31,7 +31,7 @@ use super::snapshot_view::Records;
 use super::{State, alarms, cluster_tables, durable_point, schema};
 use crate::proto::store::snapshot_chunk::Content;
 use crate::proto::store::{
-    SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotRecords, SnapshotVersion,
+    LogId, SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotRecords, SnapshotVersion,
 };
 use crate::storage::free_pages::bytes_in_use;
 use crate::storage::sqlite::{self, Synchronous};
