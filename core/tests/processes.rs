@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use crate::ports::free_ports;
-use crate::running::{Process, eventually, quorate};
+use crate::running::{Process, ended, eventually, quorate};
 use quorate::ids::ClusterId;
 use quorate::join::{JoinLine, Token};
 use quorate::membership::Address;
@@ -103,22 +103,6 @@ impl Refusal {
     }
 }
 
-/// The output of a command, which is killed if it does not end.
-fn ended(mut command: Command) -> Output {
-    let mut node = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
-    let mut output = Output {
-        status: node.ends(),
-        stdout: Vec::new(),
-        stderr: Vec::new(),
-    };
-    let pipes = (node.0.stdout.take(), node.0.stderr.take());
-    if let (Some(mut out), Some(mut err)) = pipes {
-        std::io::Read::read_to_end(&mut out, &mut output.stdout).expect("a pipe");
-        std::io::Read::read_to_end(&mut err, &mut output.stderr).expect("a pipe");
-    }
-    output
-}
-
 fn overwrite(path: &Path, content: &[u8]) {
     fs::write(path, content).expect("the file is ours");
 }
@@ -191,121 +175,6 @@ fn the_demonstration_as_a_newcomer_runs_it_shows_the_stall_and_loses_nothing() {
         said.contains("Nothing that was acknowledged is lost."),
         "{said}"
     );
-}
-
-#[test]
-fn each_load_measures_a_node_and_one_that_it_cannot_serve_says_why() {
-    let place = Place::new();
-    let node = place.serve(&["start"]);
-    let endpoint = format!("127.0.0.1:{}", place.client);
-    let bench = |load: &str| {
-        let words: Vec<&str> = load.split_whitespace().collect();
-        let mut command = quorate(&["bench"]);
-        command.args(words).args(["--endpoints", &endpoint]);
-        ended(command)
-    };
-    for load in [
-        "put --total 150",
-        "put --total 150 --keys random",
-        "get --total 150 --preload 30",
-        "get --total 150 --preload 30 --serializable",
-        "range --total 150 --preload 30",
-        "range --total 150 --preload 330 --limit 0 --stream",
-        "txn --total 150 --kind create --prefix /create/",
-        "txn --total 150 --kind update --prefix /update/",
-        "mixed --total 150 --objects 20 --watches 2",
-        "watch --total 75 --watchers 2 --rate 0",
-        "watch --total 15 --watchers 10 --streams 5 --rate 1000",
-        "lease --total 150",
-    ] {
-        let output = bench(load);
-        let said = String::from_utf8_lossy(&output.stdout);
-        let line: serde_json::Value =
-            serde_json::from_str(said.lines().last().unwrap_or_default()).expect("a line of JSON");
-        assert_eq!(
-            (&line["ops"], &line["errors"]),
-            (&150.into(), &0.into()),
-            "{load}: {said}"
-        );
-    }
-    assert_eq!(node.stop(), Some(0));
-}
-
-#[test]
-fn a_load_tells_what_each_watcher_and_the_peak_of_a_list_took() {
-    let place = Place::new();
-    let node = place.serve(&["start"]);
-    let (endpoint, pid) = (
-        format!("127.0.0.1:{}", place.client),
-        node.0.id().to_string(),
-    );
-    let bench = |load: &str| -> serde_json::Value {
-        let mut command = quorate(&["bench"]);
-        command.args(load.split_whitespace());
-        command.args(["--endpoints", &endpoint, "--server-pids", &pid]);
-        serde_json::from_slice(&ended(command).stdout).expect("a line of JSON")
-    };
-    let watch = bench("watch --total 1 --watchers 2000 --streams 10");
-    let each = watch["bytes_per_watcher"].as_u64().expect("a number");
-    assert!(each < 100_000, "{watch}");
-    let list = bench("range --total 1 --limit 0 --preload 2000 --value-size 4096");
-    let servers = &list["servers"];
-    let bytes = |name: &str| servers[name].as_u64().expect("a number");
-    assert!(
-        bytes("peak_bytes_max") >= bytes("resident_bytes_max"),
-        "{list}"
-    );
-    assert_eq!(node.stop(), Some(0));
-}
-
-#[test]
-fn a_comparison_measures_the_figures_that_were_asked_for() {
-    let place = Place::new();
-    let mut command = quorate(&["bench", "compare", "--etcd", "/nonexistent"]);
-    command.args(["--seconds", "1", "--rounds", "1"]);
-    command.args(["--dqlite", "/nonexistent", "--sql-mib", "1"]);
-    for figure in [
-        "range of",
-        "keep-alive",
-        "per watcher",
-        "SQL, 1 ",
-        "SQL, large",
-    ] {
-        command.args(["--only", figure]);
-    }
-    command.arg("--directory").arg(place.parent.path());
-    let output = ended(command);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{output:?}");
-    assert!(said.contains("* one fsync: "), "{said}");
-    let rows: Vec<&str> = said.lines().filter(|line| line.contains("| – |")).collect();
-    assert_eq!(rows.len(), 11, "four for each load, and three: {said}");
-    assert!(
-        rows.iter().all(|row| !row.contains("| – | – | – |")),
-        "{said}"
-    );
-}
-
-#[test]
-fn a_comparison_without_an_etcd_says_so_and_cleans_up_when_it_is_interrupted() {
-    let place = Place::new();
-    let directory = place.parent.path().join("compare");
-    fs::create_dir(&directory).expect("the directory is ours");
-    let log = place.parent.path().join("log");
-    let mut command = quorate(&["bench", "compare", "--etcd", "/nonexistent"]);
-    command.args(["--seconds", "1", "--idle-seconds", "1", "--directory"]);
-    let errors = fs::File::create(&log).expect("a log");
-    let comparison = Process::start(command.arg(&directory).stdout(Stdio::null()).stderr(errors));
-    let said = || fs::read_to_string(&log).expect("text");
-    eventually("a load of ours is measured", || said().contains("1 client"));
-    assert!(
-        said().contains("No etcd runs as `/nonexistent`: ours is measured alone"),
-        "{}",
-        said()
-    );
-    assert_eq!(comparison.stop(), Some(FAILED));
-    let left = fs::read_dir(&directory).expect("it exists").count();
-    assert_eq!(left, 0, "what it made is gone");
 }
 
 #[test]

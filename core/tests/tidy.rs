@@ -266,6 +266,7 @@ fn core_meets_the_real_world_only_in_its_tokio_runtime_and_its_binary() {
         "net::TcpStream",
         "net::TcpListener",
         "SystemTime",
+        "quorate_cli",
     ];
     let real = ["core/runtime/src/std_disk.rs", "core/runtime/src/tokio.rs"];
     // hyper's timer speaks in this type; its values are made from the runtime's clock.

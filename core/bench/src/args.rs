@@ -1,12 +1,12 @@
-//! The arguments of `quorate bench`, as typed.
+//! The arguments of `quorate-bench`, as typed.
 
 use super::settings::Settings;
-use crate::exit::{Context, Exit, Failure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use quorate_cli::exit::{Context, Exit, Failure};
 use std::path::PathBuf;
 
-/// The long help of `quorate bench`.
-pub(crate) const ABOUT: &str = "\
+/// The long help of `quorate-bench`.
+const ABOUT: &str = "\
 Measure any etcd v3 endpoints, or compare a cluster of ours with one of etcd's.
 
 Each load is a closed loop: every client has one request in flight. A run ends after a number of operations or of \
@@ -14,18 +14,12 @@ seconds, whichever comes first, and prints one line of JSON: throughput, latency
 and with --server-pids what the servers spent. Only loopback addresses are accepted unless --anywhere is given: a load \
 can bring down the cluster that it is pointed at.";
 
-/// The arguments of `quorate bench`.
-#[derive(Debug, Args)]
-pub(crate) struct Arguments {
-    #[command(subcommand)]
-    pub(super) target: Target,
-}
-
-/// The kind of measurement.
-#[derive(Debug, Subcommand)]
-pub(super) enum Target {
+/// Measure any etcd v3 endpoints, or compare a cluster of ours with one of etcd's.
+#[derive(Debug, Parser)]
+#[command(version, max_term_width = 100, long_about = ABOUT)]
+pub(super) enum Command {
     #[command(flatten)]
-    Load(Load),
+    Load(Box<Load>),
     /// Run the same loads on three nodes of etcd and three of ours, in turn, and print a table.
     /// Then the same for SQL, beside dqlite.
     Compare(Compare),
@@ -87,7 +81,7 @@ impl Load {
     }
 }
 
-/// The arguments of `quorate bench put`.
+/// The arguments of `quorate-bench put`.
 #[derive(Debug, Args)]
 pub(super) struct Put {
     #[command(flatten)]
@@ -100,7 +94,7 @@ pub(super) struct Put {
     pub(super) every_ms: u16,
 }
 
-/// The arguments of `quorate bench get`.
+/// The arguments of `quorate-bench get`.
 #[derive(Debug, Args)]
 pub(super) struct Get {
     #[command(flatten)]
@@ -113,7 +107,7 @@ pub(super) struct Get {
     pub(super) preload: u64,
 }
 
-/// The arguments of `quorate bench range`.
+/// The arguments of `quorate-bench range`.
 #[derive(Debug, Args)]
 pub(super) struct Range {
     #[command(flatten)]
@@ -126,7 +120,7 @@ pub(super) struct Range {
     pub(super) stream: bool,
 }
 
-/// The arguments of `quorate bench txn`.
+/// The arguments of `quorate-bench txn`.
 #[derive(Debug, Args)]
 pub(super) struct Txn {
     #[command(flatten)]
@@ -139,7 +133,7 @@ pub(super) struct Txn {
     pub(super) contend: bool,
 }
 
-/// The arguments of `quorate bench mixed`.
+/// The arguments of `quorate-bench mixed`.
 #[derive(Debug, Args)]
 pub(super) struct Mixed {
     #[command(flatten)]
@@ -155,7 +149,7 @@ pub(super) struct Mixed {
     pub(super) limit: u32,
 }
 
-/// The arguments of `quorate bench watch`.
+/// The arguments of `quorate-bench watch`.
 #[derive(Debug, Args)]
 pub(super) struct Watch {
     #[command(flatten)]
@@ -171,7 +165,7 @@ pub(super) struct Watch {
     pub(super) rate: u32,
 }
 
-/// The arguments of `quorate bench lease`.
+/// The arguments of `quorate-bench lease`.
 #[derive(Debug, Args)]
 pub(super) struct Lease {
     #[command(flatten)]
@@ -181,7 +175,7 @@ pub(super) struct Lease {
     pub(super) ttl: u32,
 }
 
-/// The arguments of `quorate bench failover`.
+/// The arguments of `quorate-bench failover`.
 #[derive(Debug, Args)]
 pub(super) struct Failover {
     #[command(flatten)]
@@ -227,9 +221,12 @@ pub(super) enum Signal {
     Term,
 }
 
-/// The arguments of `quorate bench compare`.
+/// The arguments of `quorate-bench compare`.
 #[derive(Debug, Args)]
 pub(super) struct Compare {
+    /// The program `quorate` [default: the one beside this program, or else that in PATH]
+    #[arg(long, value_name = "FILE")]
+    quorate: Option<PathBuf>,
     /// The etcd binary to compare with: a path, or a name to look up in PATH. Without one, only our
     /// nodes are measured.
     #[arg(long, default_value = "etcd")]
@@ -267,4 +264,14 @@ pub(super) struct Compare {
     /// Times that the leader is killed, and times that it is stopped.
     #[arg(long, default_value_t = 5)]
     pub(super) kills: u64,
+}
+
+impl Compare {
+    /// The program of our nodes.
+    pub(super) fn quorate(&self) -> PathBuf {
+        let own = std::env::current_exe().unwrap_or_default();
+        let beside = Some(own.with_file_name("quorate")).filter(|file| file.is_file());
+        let found = self.quorate.clone().or(beside);
+        found.unwrap_or_else(|| "quorate".into())
+    }
 }

@@ -1,6 +1,6 @@
 //! Collects the errors of a command line, so that one message names all of them.
 
-use crate::exit::Failure;
+use quorate_cli::exit::Failure;
 
 /// The rules that the arguments have broken so far.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! `quorate bench`: measures the speed and the cost of a cluster.
+//! `quorate-bench`: measures the speed and the cost of a cluster.
 //!
 //! A *load* is a closed loop of clients, each with one request in flight. It is bounded in
 //! operations and seconds. It accepts only loopback addresses unless the user says otherwise,
@@ -6,17 +6,23 @@
 //! [`report::Report`] as one line of JSON.
 //!
 //! * `args`: the arguments; `settings`: those that all loads share; `limits`: their validation
-//! * `connections`: the connections of one run
+//! * `connections`: the connections of one run; `connection`: one of them, with the user's token
+//! * `tls`: the certificates
 //! * `source`: keys, values and choices, drawn from a seed
 //! * `budget`: when a run ends; `worker`: the closed loop; `tally` and `latency`: the results
 //! * `servers`: CPU time, memory and written bytes of the servers, read from `/proc`
 //! * `report`: the printed line
 //! * `load`: the loads
 //! * `compare`: three nodes of etcd and three of ours, as a Markdown table
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the program runs on the real machine, never in a simulation"
+)]
 
-pub(crate) mod args;
+mod args;
 mod budget;
 mod compare;
+mod connection;
 mod connections;
 mod latency;
 mod limits;
@@ -26,23 +32,34 @@ mod servers;
 mod settings;
 mod source;
 mod tally;
+mod tls;
 mod worker;
 
-use crate::exit::{Context, Exit, Failure};
-use crate::print::say;
-use crate::processes::or_interrupted;
-use args::{Arguments, Target};
+use args::Command;
+use clap::Parser;
+use quorate_cli::exit::{Context, Exit, Failure};
+use quorate_cli::print::say;
+use quorate_cli::processes::or_interrupted;
+use std::process::ExitCode;
+
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+fn main() -> ExitCode {
+    quorate_cli::exit::report("quorate-bench", run(&Command::parse()))
+}
 
 /// Runs one load, or the comparison, and prints the result.
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    match &arguments.target {
-        Target::Load(load) => {
+fn run(command: &Command) -> Result<(), Failure> {
+    match command {
+        Command::Load(load) => {
             load.settings().check()?;
             let report = runtime(load.settings().threads)?.block_on(load::run(load))?;
             say!("{}", report.to_json());
             Ok(())
         }
-        Target::Compare(compare) => runtime(2)?.block_on(or_interrupted(compare::run(compare))),
+        Command::Compare(compare) => runtime(2)?.block_on(or_interrupted(compare::run(compare))),
     }
 }
 

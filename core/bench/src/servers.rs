@@ -1,6 +1,6 @@
 //! CPU time, memory and written bytes of server processes, read from `/proc`.
 
-use crate::exit::{Context, Exit, Failure};
+use quorate_cli::exit::{Context, Exit, Failure};
 use serde::Serialize;
 use std::fs;
 

@@ -1,9 +1,10 @@
 //! The settings that all loads share, and their limits.
 
 use super::limits::Limits;
-use crate::client::Endpoint;
-use crate::exit::{Exit, Failure};
+use super::tls::Tls;
 use clap::Args;
+use quorate_cli::client::{Endpoint, Login, is_loopback};
+use quorate_cli::exit::{Exit, Failure};
 use std::time::Duration;
 
 /// The most operations of one load.
@@ -15,9 +16,13 @@ const USUAL_CONNECTIONS: usize = 16;
 /// The settings that all loads share.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Settings {
-    /// Endpoints, separated by commas. The connections are HTTP/2 without TLS.
+    /// Endpoints, separated by commas. With --cacert the connections use TLS.
     #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
     pub(super) endpoints: Vec<String>,
+    #[command(flatten)]
+    pub(super) tls: Tls,
+    #[command(flatten)]
+    pub(super) login: Login,
     /// Allow endpoints that are not loopback addresses.
     #[arg(long)]
     pub(super) anywhere: bool,
@@ -83,8 +88,8 @@ impl Settings {
     }
 
     fn endpoint(&self, typed: &str) -> Result<Endpoint, String> {
-        match Endpoint::parse(typed)? {
-            endpoint if self.anywhere || endpoint.is_loopback() => Ok(endpoint),
+        match self.tls.endpoint(typed)? {
+            endpoint if self.anywhere || is_loopback(endpoint.host()) => Ok(endpoint),
             endpoint => Err(format!(
                 "{endpoint} is not a loopback address (--anywhere allows it)"
             )),
@@ -120,7 +125,7 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::args::Load;
+    use crate::args::Load;
 
     fn check(arguments: &[&str]) -> Result<Settings, String> {
         let load = Load::parse("put", &arguments.join(" "));
@@ -179,6 +184,23 @@ mod tests {
         ] {
             assert!(errors.contains(part), "{part} in {errors}");
         }
+    }
+
+    #[test]
+    fn a_scheme_has_to_agree_with_the_flags_of_tls() {
+        let (plain, secure) = ("--endpoints http://[::1]:1", "--endpoints https://[::1]:1");
+        check(&[secure, "--cacert ca"]).unwrap();
+        assert!(check(&[secure]).unwrap_err().contains("needs --cacert"));
+        assert!(
+            check(&[plain, "--cacert ca"])
+                .unwrap_err()
+                .contains("is https")
+        );
+        assert!(
+            check(&["--cert a --key b"])
+                .unwrap_err()
+                .contains("--cacert")
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::settings::Settings;
 use bytes::Bytes;
-use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_base::proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 
@@ -113,7 +113,7 @@ pub(super) fn end_of(prefix: &str) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::args::Load;
+    use crate::args::Load;
 
     fn settings(seed: u64) -> Settings {
         let mut settings = Load::parse("put", "").unwrap().settings().clone();

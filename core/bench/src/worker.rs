@@ -4,7 +4,7 @@
 use super::budget::Budget;
 use super::settings::Settings;
 use super::tally::{Response, Tally};
-use crate::exit::{Context, Exit, Failure};
+use quorate_cli::exit::{Context, Exit, Failure};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::Status;

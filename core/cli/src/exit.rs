@@ -3,11 +3,12 @@
 
 use std::fmt::Display;
 use std::process::ExitCode;
+use tonic::{Code, Status};
 
 /// The exit codes of every `quorate` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// The command ran and could not do what it was asked to do.
     Failed = 1,
     /// The arguments, the environment or the configuration file are invalid. clap uses the same
@@ -27,24 +28,25 @@ pub(crate) enum Exit {
     /// The cluster takes no writes: it has no quorum, no space, or an alarm.
     NotWritable = 8,
     /// The node has left its cluster, so a service manager should not start it again.
-    Left = 9,
+    Removed = 9,
 }
 
 /// Why a command failed.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     exit: Exit,
     message: String,
 }
 
 impl Failure {
-    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+    /// A failure with this exit code and this message for the user.
+    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { exit, message }
     }
 
     /// Reports invalid arguments. `errors` names each of them.
-    pub(crate) fn usage(errors: &[String]) -> Self {
+    pub fn usage(errors: &[String]) -> Self {
         Self::new(Exit::Usage, errors.join("\n       "))
     }
 }
@@ -55,8 +57,21 @@ impl Display for Failure {
     }
 }
 
+/// Maps the status of a rejected call to an exit code.
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        let exit = match status.code() {
+            Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
+            Code::InvalidArgument => Exit::Usage,
+            Code::FailedPrecondition => Exit::Refused,
+            _ => Exit::Failed,
+        };
+        Failure::new(exit, status.message())
+    }
+}
+
 /// Turns an error into a [`Failure`] that says what the command was doing.
-pub(crate) trait Context<T> {
+pub trait Context<T> {
     /// `what` reads as the first half of a sentence: "connecting to 127.0.0.1:2379".
     fn context(self, exit: Exit, what: impl Display) -> Result<T, Failure>;
 }
@@ -67,12 +82,12 @@ impl<T, E: Display> Context<T> for Result<T, E> {
     }
 }
 
-/// Prints the failure, if there is one, and returns the exit code of the process.
-pub(crate) fn report(outcome: Result<(), Failure>) -> ExitCode {
+/// Prints a failure behind the name of the `program`, and returns the exit code of the process.
+pub fn report(program: &str, outcome: Result<(), Failure>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("quorate: {failure}");
+            eprintln!("{program}: {failure}");
             ExitCode::from(failure.exit as u8)
         }
     }

@@ -6,16 +6,17 @@
 use std::io::{self, Write};
 
 /// Prints a line.
+#[macro_export]
 macro_rules! say {
     ($($text:tt)*) => {
         $crate::print::text(&(format!($($text)*) + "\n"))
     };
 }
 
-pub(crate) use say;
+pub use say;
 
 /// Prints text that ends its own lines.
-pub(crate) fn text(text: &str) {
+pub fn text(text: &str) {
     // A write error is ignored: there is no other place to report it.
     let _ = io::stdout().lock().write_all(text.as_bytes());
 }

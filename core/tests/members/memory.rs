@@ -1,7 +1,6 @@
 //! Memory is bounded, however much clients write or read at once.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -12,10 +11,11 @@ use quorate::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
 use quorate::transport::LongLived;
-use serde_json::Value;
+use quorate_cli::client::{Channel, Endpoint};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::world::{World, block_on, node};
-use crate::running::quorate;
 
 /// The highest peak that a node of the dev profile may reach, in KiB. The test writes 270 MiB, of
 /// which 64 MiB wait at once. A node accepts 8 MiB of large requests at a time and has some copies
@@ -32,17 +32,31 @@ fn kib(process: u32, field: &str) -> u64 {
         .expect("a number")
 }
 
-/// Writes 270 values of 1 MiB from 64 clients. A client that is told that this is too much stops.
-fn write_large_values(world: &World) -> Value {
-    let endpoints = ["a", "b"].map(|name| format!("127.0.0.1:{}", world.client_port(name)));
-    let mut command: Command = quorate(&["bench", "put", "--clients", "64", "--total", "270"]);
-    command.args(["--seconds", "120", "--value-size", "1048576"]);
-    command.args(["--timeout-ms", "60000", "--endpoints"]);
-    let output = command.arg(endpoints.join(",")).output();
-    let output = output.expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let report = said.lines().last().unwrap_or_default();
-    serde_json::from_str(report).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+/// Puts 270 values of 1 MiB from 64 clients on 16 connections. Returns the outcome of each put.
+async fn write_large_values(world: &World) -> Vec<Result<(), tonic::Status>> {
+    let mut channels = Vec::new();
+    for name in ["a", "b"].repeat(8) {
+        let endpoint = Endpoint::local(world.client_port(name));
+        channels.push(Channel::connect(&endpoint).await.unwrap());
+    }
+    let mut value = vec![0; 1 << 20];
+    StdRng::seed_from_u64(1).fill_bytes(&mut value);
+    let value = bytes::Bytes::from(value);
+    let put = async |number: usize| {
+        let request = PutRequest {
+            key: format!("k{number}").into(),
+            value: value.clone(),
+            ..PutRequest::default()
+        };
+        let mut kv = channels[number % channels.len()].kv();
+        let response = tokio::time::timeout(Duration::from_secs(60), kv.put(request)).await;
+        response.expect("a response within a minute").map(drop)
+    };
+    stream::iter(0..270)
+        .map(&put)
+        .buffer_unordered(64)
+        .collect()
+        .await
 }
 
 #[test]
@@ -52,13 +66,11 @@ fn large_writes_of_many_clients_fill_no_memory_and_who_was_away_catches_up() {
         status["high_availability"] == true
     });
     world.kill("c");
-    let report = write_large_values(&world);
-    let first_error = report["first_error"].as_str().unwrap_or_default();
-    assert!(
-        report["errors"] == 0 || first_error.contains("too many requests"),
-        "{report}"
-    );
-    assert!(report["ops_per_second"].as_f64() > Some(0.0), "{report}");
+    let outcomes = block_on(write_large_values(&world));
+    if let Some(Err(first)) = outcomes.iter().find(|outcome| outcome.is_err()) {
+        assert!(first.message().contains("too many requests"), "{first}");
+    }
+    assert!(outcomes.iter().any(Result::is_ok), "{outcomes:?}");
 
     world.start("c", &["start", "--existing"]);
     world.until("a", "who was away has everything", |status| {

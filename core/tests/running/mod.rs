@@ -1,6 +1,7 @@
 //! The shipped binary as a real process.
 
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -43,7 +44,18 @@ impl Drop for Process {
 
 /// The binary, without any `QUORATE_*` variables of this machine.
 pub(crate) fn quorate(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    program("quorate", arguments)
+}
+
+/// A program of this workspace, without any `QUORATE_*` variables of this machine.
+pub(crate) fn program(name: &str, arguments: &[&str]) -> Command {
+    // Cargo names only the program of the test's own package. The other one lies beside it. The
+    // name with a hyphen is read at run time, because a shell script around rustc would drop it.
+    let bench = std::env::var("CARGO_BIN_EXE_quorate-bench").ok();
+    let own = option_env!("CARGO_BIN_EXE_quorate").or(bench.as_deref());
+    let file = Path::new(own.expect("cargo runs this test")).with_file_name(name);
+    assert!(file.is_file(), "{name} is not built: test with --workspace");
+    let mut command = Command::new(file);
     command.args(arguments).stdin(Stdio::null());
     let ours = |name: &str| name.starts_with("QUORATE_");
     for (name, _) in std::env::vars().filter(|(name, _)| ours(name)) {
@@ -59,4 +71,21 @@ pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(start.elapsed() < BOUND, "not within {BOUND:?}: {what}");
         sleep(Duration::from_millis(20));
     }
+}
+
+/// The output of a command, which is killed if it does not end.
+#[allow(dead_code, reason = "not every test binary runs such a command")]
+pub(crate) fn ended(mut command: Command) -> Output {
+    let mut node = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let mut output = Output {
+        status: node.ends(),
+        stdout: Vec::new(),
+        stderr: Vec::new(),
+    };
+    let pipes = (node.0.stdout.take(), node.0.stderr.take());
+    if let (Some(mut out), Some(mut err)) = pipes {
+        std::io::Read::read_to_end(&mut out, &mut output.stdout).expect("a pipe");
+        std::io::Read::read_to_end(&mut err, &mut output.stderr).expect("a pipe");
+    }
+    output
 }

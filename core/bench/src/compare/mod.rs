@@ -1,4 +1,4 @@
-//! `quorate bench compare`: the same loads on three nodes of etcd and three of ours, as one table.
+//! `quorate-bench compare`: the same loads on three nodes of etcd and three of ours, as one table.
 //!
 //! Absolute figures vary from day to day with the disk and the load of the machine. Ratios from one
 //! run vary little. So the two systems take turns within every round, each alone on the machine and
@@ -6,58 +6,41 @@
 //! nodes share the processors, as on a small machine.
 //!
 //! * `plan`: the measurements and the target for each figure
-//! * `bar`: a target, and whether a figure keeps it
+//! * `target`: a target, and whether a figure keeps it
+//! * `program`: the command lines of both systems
 //! * `round`: one system, measured once
 //! * `figures`: the measured values by name, over all rounds
 //! * `floor`: what one fsync and one round trip cost here
 //! * `sql`: SQL beside dqlite, as a second table
 //! * `table`: the figures of both systems and the targets, in Markdown
 
-mod bar;
 mod figures;
 mod floor;
 mod plan;
+mod program;
 mod round;
 mod sql;
 mod table;
+mod target;
 
 use super::args::Compare;
 use super::limits::Limits;
-use crate::exit::{Context, Exit, Failure};
-use crate::print;
-use crate::processes::Program;
 use figures::Figures;
 use plan::Selection;
+use program::Program;
+use quorate_cli::exit::{Context, Exit, Failure};
+use quorate_cli::print;
+use quorate_cli::processes::{Program as _, Scratch};
 use round::Round;
-use std::fs;
-use std::path::{Path, PathBuf};
-
-/// A directory that is removed when it is dropped, so that no write-back of old data slows the next
-/// measurement.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
-        let path = parent.join(name);
-        let what = format!("making the directory {}", path.display());
-        fs::create_dir_all(&path).context(Exit::Failed, what)?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // Errors are ignored: the user can remove what is left, and the figures are printed anyway.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
 
 /// Measures and prints the tables.
 pub(super) async fn run(compare: &Compare) -> Result<(), Failure> {
     let wanted = Selection::new(&compare.only);
     let has_keys = !wanted.figures().is_empty();
     let has_sql = !compare.etcd_only && !sql::figures(&wanted).is_empty();
+    let has_ours = compare.etcd_only || Program::Quorate(compare.quorate()).version().is_some();
     Limits::default()
+        .require(has_ours, "no quorate runs: build it, or give --quorate")
         .within("rounds", compare.rounds, 1, 100)
         .within("seconds", compare.seconds, 1, 900)
         .within("write-seconds", compare.write_seconds, 0, 900)
@@ -88,7 +71,7 @@ async fn beside_etcd(
         let path = compare.etcd.display();
         eprintln!("No etcd runs as `{path}`: ours is measured alone and nothing can be compared.");
     }
-    let ours = (!compare.etcd_only).then(Program::ourselves).transpose()?;
+    let ours = (!compare.etcd_only).then(|| Program::Quorate(compare.quorate()));
     let programs = etcd.into_iter().chain(ours);
     let mut measured: Vec<_> = programs.map(|one| (one, Figures::default())).collect();
     for number in 1..=compare.rounds {

@@ -1,15 +1,15 @@
 //! The measurements and the target for each figure.
 
-use super::bar::Bar;
+use super::target::Target;
 
 /// A load and its targets.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
     pub(super) name: &'static str,
-    /// The arguments of `quorate bench` that run the load.
+    /// The arguments of `quorate-bench` that run the load.
     pub(super) line: &'static str,
     /// The target for each of [`MEASURES`].
-    bars: [Bar; 4],
+    targets: [Target; 4],
 }
 
 /// The figures of every load, with their decimals.
@@ -24,7 +24,7 @@ const MEASURES: [(&str, usize); 4] = [
 #[derive(Clone, Debug)]
 pub(super) struct Figure {
     pub(super) name: String,
-    pub(super) bar: Bar,
+    pub(super) target: Target,
     /// Decimals shown.
     pub(super) decimals: usize,
 }
@@ -34,7 +34,7 @@ static CASES: [Case; 12] = [
     case(
         "put 256 B, 1 client",
         "put --clients 1",
-        [NONE, Bar::AtMostTimes(0.4), NONE, LESS_CPU],
+        [NONE, Target::AtMostTimes(0.4), NONE, LESS_CPU],
     ),
     case("put 256 B, 16 clients", "put --clients 16", faster(4.0)),
     case("put 256 B, 64 clients", "put", faster(4.0)),
@@ -62,7 +62,7 @@ static CASES: [Case; 12] = [
     case(
         "range of 100 keys, 64 clients",
         "range --prefix /range/ --preload 100 --limit 0",
-        [Bar::AtLeastTimes(1.5), NONE, NONE, NONE],
+        [Target::AtLeastTimes(1.5), NONE, NONE, NONE],
     ),
     case(
         "mixed as from Kubernetes, 32 clients",
@@ -72,32 +72,36 @@ static CASES: [Case; 12] = [
     case(
         "events to 1,000 watchers",
         "watch --prefix /watched/ --watchers 1000 --rate 0",
-        [Bar::AtLeastTimes(1.5), NONE, NO_SLOWER, NONE],
+        [Target::AtLeastTimes(1.5), NONE, NO_SLOWER, NONE],
     ),
     case(
         "lease keep-alive, 64 clients",
         "lease",
-        [Bar::AtLeastTimes(1.0), NONE, NONE, NONE],
+        [Target::AtLeastTimes(1.0), NONE, NONE, NONE],
     ),
 ];
 
-const NONE: Bar = Bar::None;
-const NO_SLOWER: Bar = Bar::AtMostTimes(1.0);
-const LESS_CPU: Bar = Bar::AtMostTimes(0.6);
-const TRANSACTIONS: [Bar; 4] = [
-    Bar::AtLeastTimes(3.5),
+const NONE: Target = Target::None;
+const NO_SLOWER: Target = Target::AtMostTimes(1.0);
+const LESS_CPU: Target = Target::AtMostTimes(0.6);
+const TRANSACTIONS: [Target; 4] = [
+    Target::AtLeastTimes(3.5),
     NONE,
-    Bar::AtMostTimes(0.5),
+    Target::AtMostTimes(0.5),
     LESS_CPU,
 ];
 
 /// The usual targets: `times` the throughput of etcd, with less CPU time.
-const fn faster(times: f64) -> [Bar; 4] {
-    [Bar::AtLeastTimes(times), NONE, NONE, LESS_CPU]
+const fn faster(times: f64) -> [Target; 4] {
+    [Target::AtLeastTimes(times), NONE, NONE, LESS_CPU]
 }
 
-const fn case(name: &'static str, line: &'static str, bars: [Bar; 4]) -> Case {
-    Case { name, line, bars }
+const fn case(name: &'static str, line: &'static str, targets: [Target; 4]) -> Case {
+    Case {
+        name,
+        line,
+        targets,
+    }
 }
 
 impl Case {
@@ -105,7 +109,7 @@ impl Case {
     pub(super) fn figures(&self) -> [Figure; 4] {
         std::array::from_fn(|measure| Figure {
             name: format!("{}: {}", self.name, MEASURES[measure].0),
-            bar: self.bars[measure],
+            target: self.targets[measure],
             decimals: MEASURES[measure].1,
         })
     }
@@ -125,20 +129,20 @@ pub(super) const QUIET_USED: &str = "quiet cluster, log recycled, GB written a d
 pub(super) const KILLED: &str = "leader killed to next write, ms";
 pub(super) const STOPPED: &str = "leader stopped to next write, ms";
 
-const OTHERS: [(&str, Bar, usize); 13] = [
-    (START, Bar::AtMost(300.0), 0),
-    (IDLE_MEMORY, Bar::AtMost(20.0), 1),
-    (LOADED_MEMORY, Bar::AtMost(64.0), 1),
-    (LIST_MEMORY, Bar::AtMost(300.0), 0),
-    (WATCHER_MEMORY, Bar::AtMost(4.0), 2),
-    (IDLE_CPU, Bar::AtMostTimes(0.3), 2),
-    (IDLE_WRITTEN, Bar::AtMost(0.0), 0),
-    (WRITTEN_SINGLE, Bar::AtMostTimes(1.0), 0),
-    (WRITTEN_MANY, Bar::AtMostTimes(0.8), 0),
-    (QUIET_NEW, Bar::None, 1),
-    (QUIET_USED, Bar::AtMostTimes(0.15), 1),
-    (KILLED, Bar::AtMost(600.0), 0),
-    (STOPPED, Bar::AtMost(50.0), 0),
+const OTHERS: [(&str, Target, usize); 13] = [
+    (START, Target::AtMost(300.0), 0),
+    (IDLE_MEMORY, Target::AtMost(20.0), 1),
+    (LOADED_MEMORY, Target::AtMost(64.0), 1),
+    (LIST_MEMORY, Target::AtMost(300.0), 0),
+    (WATCHER_MEMORY, Target::AtMost(4.0), 2),
+    (IDLE_CPU, Target::AtMostTimes(0.3), 2),
+    (IDLE_WRITTEN, Target::AtMost(0.0), 0),
+    (WRITTEN_SINGLE, Target::AtMostTimes(1.0), 0),
+    (WRITTEN_MANY, Target::AtMostTimes(0.8), 0),
+    (QUIET_NEW, Target::None, 1),
+    (QUIET_USED, Target::AtMostTimes(0.15), 1),
+    (KILLED, Target::AtMost(600.0), 0),
+    (STOPPED, Target::AtMost(50.0), 0),
 ];
 
 /// The figures that the user wants.
@@ -163,9 +167,9 @@ impl Selection {
 
     /// The lines of the table, in order.
     pub(super) fn figures(&self) -> Vec<Figure> {
-        let others = OTHERS.map(|(name, bar, decimals)| Figure {
+        let others = OTHERS.map(|(name, target, decimals)| Figure {
             name: name.into(),
-            bar,
+            target,
             decimals,
         });
         let all = CASES.iter().flat_map(Case::figures).chain(others);
@@ -180,7 +184,7 @@ mod tests {
     #[test]
     fn every_load_is_a_valid_command_line_with_the_clients_of_its_name() {
         for Case { name, line, .. } in &CASES {
-            let load = crate::bench::args::Load::parse(line, "--clients 64").unwrap();
+            let load = crate::args::Load::parse(line, "--clients 64").unwrap();
             let clients = format!(", {} client", load.settings().clients);
             assert!(
                 name.contains(&clients) || name.ends_with("watchers"),

@@ -1,15 +1,16 @@
-//! One system, measured once. Each load is a command line of `quorate bench`.
+//! One system, measured once. Each load is a command line of `quorate-bench`.
 
 use super::Scratch;
 use super::figures::Figures;
 use super::plan::{self, Case, Selection};
-use crate::bench::args::{Compare, Load};
-use crate::bench::load::{self, BYTES_PER_WATCHER, OUTAGE_MS};
-use crate::bench::report::Report;
-use crate::bench::servers::{Cost, Usage};
-use crate::bench::settings::MAX_TOTAL;
-use crate::exit::{Exit, Failure};
-use crate::processes::{Cluster, Program};
+use super::program::Program;
+use crate::args::{Compare, Load};
+use crate::load::{self, BYTES_PER_WATCHER, OUTAGE_MS};
+use crate::report::Report;
+use crate::servers::{Cost, Usage};
+use crate::settings::MAX_TOTAL;
+use quorate_cli::exit::Failure;
+use quorate_cli::processes::Cluster;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -199,8 +200,7 @@ impl Round<'_> {
         name: &str,
     ) -> Result<(), Failure> {
         let leader = nodes.leader().await?;
-        let pid = nodes.pid(leader);
-        let pid = pid.ok_or_else(|| Failure::new(Exit::Failed, "the leader is not running"))?;
+        let pid = nodes.pids()[leader];
         let mut followers = nodes.endpoints();
         followers.remove(leader);
         let followers = joined(&followers);

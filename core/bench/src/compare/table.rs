@@ -2,7 +2,8 @@
 
 use super::figures::Figures;
 use super::plan::{Figure, Selection};
-use crate::processes::Program;
+use super::program::Program;
+use quorate_cli::processes::Program as _;
 
 /// Returns the whole table, with the versions above it and the errors below it.
 pub(super) fn markdown(measured: &[(Program, Figures)], selection: &Selection) -> String {
@@ -15,7 +16,7 @@ pub(super) fn markdown(measured: &[(Program, Figures)], selection: &Selection) -
         let version = version.as_deref().unwrap_or("version unknown");
         text += &format!("* {}: {version}\n", program.name());
     }
-    text += "\n| figure | etcd | quorate | ratio | bar | |\n|---|--:|--:|--:|---|---|\n";
+    text += "\n| figure | etcd | quorate | ratio | target | |\n|---|--:|--:|--:|---|---|\n";
     for figure in selection.figures() {
         let [etcd, ours] = [etcd, ours].map(|of| of?.1.median(&figure.name));
         text += &row(&figure, etcd, ours);
@@ -38,8 +39,8 @@ pub(super) fn row(figure: &Figure, etcd: Option<f64>, ours: Option<f64>) -> Stri
         (Some(etcd), Some(ours)) if etcd > 0.0 => format!("{:.2}", ours / etcd),
         _ => "–".into(),
     };
-    let (name, bar) = (&figure.name, figure.bar);
-    let (target, verdict) = (bar.words(), bar.judge(etcd, ours));
+    let (name, target) = (&figure.name, figure.target);
+    let (target, verdict) = (target.words(), target.judge(etcd, ours));
     let (etcd, ours) = (shown(etcd), shown(ours));
     format!("| {name} | {etcd} | {ours} | {ratio} | {target} | {verdict} |\n")
 }

@@ -2,7 +2,7 @@
 
 /// The target for a figure of ours.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Bar {
+pub(super) enum Target {
     /// Printed without a target.
     None,
     /// At least this many times etcd's.
@@ -13,23 +13,23 @@ pub(super) enum Bar {
     AtMost(f64),
 }
 
-impl Bar {
+impl Target {
     pub(super) fn words(self) -> String {
         match self {
-            Bar::None => String::new(),
-            Bar::AtLeastTimes(times) => format!("≥ {times}×"),
-            Bar::AtMostTimes(times) => format!("≤ {times}×"),
-            Bar::AtMost(most) => format!("≤ {most}"),
+            Target::None => String::new(),
+            Target::AtLeastTimes(times) => format!("≥ {times}×"),
+            Target::AtMostTimes(times) => format!("≤ {times}×"),
+            Target::AtMost(most) => format!("≤ {most}"),
         }
     }
 
     /// Returns whether the target is met and by how much it is missed. Empty if there is no target.
     pub(super) fn judge(self, etcd: Option<f64>, ours: Option<f64>) -> String {
         let (value, limit, most) = match (self, etcd, ours) {
-            (Bar::None, _, _) => return String::new(),
-            (Bar::AtMost(limit), _, Some(ours)) => (ours, limit, true),
-            (Bar::AtMostTimes(times), Some(etcd), Some(ours)) => (ours, times * etcd, true),
-            (Bar::AtLeastTimes(times), Some(etcd), Some(ours)) => (ours, times * etcd, false),
+            (Target::None, _, _) => return String::new(),
+            (Target::AtMost(limit), _, Some(ours)) => (ours, limit, true),
+            (Target::AtMostTimes(times), Some(etcd), Some(ours)) => (ours, times * etcd, true),
+            (Target::AtLeastTimes(times), Some(etcd), Some(ours)) => (ours, times * etcd, false),
             _ => return "not run".into(),
         };
         let kept = if most { value <= limit } else { value >= limit };
@@ -48,28 +48,32 @@ mod tests {
     #[test]
     fn a_verdict_says_kept_missed_or_not_run() {
         let cases = [
-            (Bar::AtLeastTimes(1.5), Some(100.0), Some(150.0), "kept"),
+            (Target::AtLeastTimes(1.5), Some(100.0), Some(150.0), "kept"),
             (
-                Bar::AtLeastTimes(1.5),
+                Target::AtLeastTimes(1.5),
                 Some(100.0),
                 Some(120.0),
                 "**missed** by 20 %",
             ),
-            (Bar::AtMostTimes(0.6), Some(100.0), Some(60.0), "kept"),
+            (Target::AtMostTimes(0.6), Some(100.0), Some(60.0), "kept"),
             (
-                Bar::AtMostTimes(0.6),
+                Target::AtMostTimes(0.6),
                 Some(100.0),
                 Some(90.0),
                 "**missed** by 50 %",
             ),
-            (Bar::AtMost(20.0), None, Some(19.0), "kept"),
-            (Bar::AtMost(0.0), None, Some(1.0), "**missed**"),
-            (Bar::AtMost(20.0), Some(1.0), None, "not run"),
-            (Bar::AtMostTimes(0.6), None, Some(1.0), "not run"),
-            (Bar::None, Some(1.0), Some(2.0), ""),
+            (Target::AtMost(20.0), None, Some(19.0), "kept"),
+            (Target::AtMost(0.0), None, Some(1.0), "**missed**"),
+            (Target::AtMost(20.0), Some(1.0), None, "not run"),
+            (Target::AtMostTimes(0.6), None, Some(1.0), "not run"),
+            (Target::None, Some(1.0), Some(2.0), ""),
         ];
-        for (bar, etcd, ours, verdict) in cases {
-            assert_eq!(bar.judge(etcd, ours), verdict, "{bar:?} {etcd:?} {ours:?}");
+        for (target, etcd, ours, verdict) in cases {
+            assert_eq!(
+                target.judge(etcd, ours),
+                verdict,
+                "{target:?} {etcd:?} {ours:?}"
+            );
         }
     }
 }

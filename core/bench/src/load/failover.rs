@@ -5,20 +5,21 @@
 //! the signal. A write that was already in flight may still succeed and would make the outage look
 //! shorter.
 
-use crate::bench::args::{Failover, Signal};
-use crate::bench::limits::Limits;
-use crate::bench::report::Report;
-use crate::bench::source::Source;
-use crate::bench::tally::{Response, Tally};
-use crate::client::Channel;
-use crate::exit::{Context, Exit, Failure};
-use quorate::proto::etcdserverpb::PutRequest;
+use crate::args::{Failover, Signal};
+use crate::connection::Connection;
+use crate::connections::Connections;
+use crate::limits::Limits;
+use crate::report::Report;
+use crate::source::Source;
+use crate::tally::{Response, Tally};
+use quorate_base::proto::etcdserverpb::PutRequest;
+use quorate_cli::exit::{Context, Exit, Failure};
 use rustix::process::{self, Pid, kill_process};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 /// The field with the length of the outage. It is null if no write succeeded after the signal.
-pub(in crate::bench) const OUTAGE_MS: &str = "outage_ms";
+pub(crate) const OUTAGE_MS: &str = "outage_ms";
 
 /// How long writes continue after the first success, to check that later writes succeed too.
 const AFTERMATH: Duration = Duration::from_secs(1);
@@ -70,10 +71,8 @@ pub(super) async fn run(load: &Failover) -> Result<Report, Failure> {
         Signal::Kill => process::Signal::KILL,
         Signal::Term => process::Signal::TERM,
     };
-    let mut channels = Vec::new();
-    for endpoint in &settings.endpoints()? {
-        channels.push(Channel::connect(endpoint).await?);
-    }
+    let endpoints = settings.endpoints()?;
+    let connections = Connections::to(settings, &endpoints, endpoints.len()).await?;
     let mut source = Source::single(settings);
     let mut tick = tokio::time::interval(Duration::from_millis(load.probe_ms));
     let (start, mut killed) = (Instant::now(), None::<Instant>);
@@ -99,9 +98,9 @@ pub(super) async fn run(load: &Failover) -> Result<Report, Failure> {
             let what = format!("ending process {}", load.kill_pid);
             kill_process(pid, signal).context(Exit::Failed, what)?;
         }
-        for channel in &channels {
+        for connection in (0..endpoints.len()).map(|it| connections.of(it)) {
             let put = source.put(number);
-            probes.spawn(probe(channel.clone(), put, settings.timeout()));
+            probes.spawn(probe(connection.clone(), put, settings.timeout()));
         }
     }
     killed.ok_or_else(|| Failure::new(Exit::Failed, "the run ended before the signal"))?;
@@ -112,9 +111,9 @@ pub(super) async fn run(load: &Failover) -> Result<Report, Failure> {
         .with("failed_after", outage.failed_after))
 }
 
-async fn probe(channel: Channel, put: PutRequest, timeout: Duration) -> Probe {
+async fn probe(connection: Connection, put: PutRequest, timeout: Duration) -> Probe {
     let begun = Instant::now();
-    let error = match tokio::time::timeout(timeout, channel.kv().put(put)).await {
+    let error = match tokio::time::timeout(timeout, connection.kv().put(put)).await {
         Ok(response) => response.err().map(|status| status.to_string()),
         Err(_) => Some("timed out".into()),
     };

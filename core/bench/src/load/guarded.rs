@@ -1,13 +1,13 @@
 //! The transactions that Kubernetes sends: change a key if it is still at the last known revision,
 //! otherwise read it.
 
-use crate::client::Channel;
+use crate::connection::Connection;
 use bytes::Bytes;
-use quorate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate::proto::etcdserverpb::kv_client::KvClient;
-use quorate::proto::etcdserverpb::request_op::Request;
-use quorate::proto::etcdserverpb::response_op::Response;
-use quorate::proto::etcdserverpb::{
+use quorate_base::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_base::proto::etcdserverpb::kv_client::KvClient;
+use quorate_base::proto::etcdserverpb::request_op::Request;
+use quorate_base::proto::etcdserverpb::response_op::Response;
+use quorate_base::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use tonic::Status;
@@ -34,7 +34,7 @@ pub(super) fn delete(key: Bytes, seen: i64) -> TxnRequest {
 /// Sends a guarded transaction. Returns whether its compare failed, and the modification revision
 /// of the key afterwards; 0 if the key does not exist.
 pub(super) async fn send(
-    kv: &mut KvClient<Channel>,
+    kv: &mut KvClient<Connection>,
     request: TxnRequest,
 ) -> Result<(bool, i64), Status> {
     let txn = kv.txn(request).await?.into_inner();

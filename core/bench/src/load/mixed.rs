@@ -1,18 +1,19 @@
 //! A mix of the requests that a Kubernetes API server sends: guarded creates, updates and deletes,
 //! single gets, lists with a limit, and open watches. Values have 1 to 4 KiB, and keys 300 bytes
-//! unless the user says otherwise.
+//! unless the user says otherwise. The keys are below `--prefix`, because a real Kubernetes could
+//! not read such objects in its own `/registry/`.
 
 use super::{guarded, measure, watch};
-use crate::bench::args::Mixed;
-use crate::bench::connections::{Client, Connections};
-use crate::bench::report::Report;
-use crate::bench::source::{padded, range_of};
-use crate::bench::tally::Response;
-use crate::bench::worker::Worker;
-use crate::exit::{Context, Exit, Failure};
+use crate::args::Mixed;
+use crate::connections::{Client, Connections};
+use crate::report::Report;
+use crate::source::{padded, range_of};
+use crate::tally::Response;
+use crate::worker::Worker;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use quorate::proto::etcdserverpb::{RangeRequest, TxnRequest};
+use quorate_base::proto::etcdserverpb::{RangeRequest, TxnRequest};
+use quorate_cli::exit::{Context, Exit, Failure};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ const SHARES: [(Action, u64); 5] = [
 
 struct ApiServer {
     client: Client,
+    prefix: String,
     key_size: usize,
     limit: u32,
     /// The objects of all clients. A get may ask for any of them.
@@ -67,10 +69,10 @@ impl ApiServer {
     }
 
     fn key(&self, id: u64) -> Bytes {
-        let resource = RESOURCES[(id % RESOURCES.len() as u64) as usize];
+        let resource = prefix(&self.prefix, id as usize);
         let namespace = id / RESOURCES.len() as u64 % 50;
         padded(
-            format!("/registry/{resource}/namespace-{namespace}/object-{id:09}"),
+            format!("{resource}namespace-{namespace}/object-{id:09}"),
             self.key_size,
         )
     }
@@ -118,7 +120,8 @@ impl Worker for ApiServer {
             }
             Action::List => {
                 let resource = self.client.source.below(RESOURCES.len() as u64) as usize;
-                self.read(range_of(&prefix(resource), self.limit)).await?
+                self.read(range_of(&prefix(&self.prefix, resource), self.limit))
+                    .await?
             }
             Action::Create => self.put(id, 0).await?,
             Action::Update => self.put(id, seen).await?,
@@ -130,8 +133,8 @@ impl Worker for ApiServer {
 }
 
 /// The key prefix of a resource. The numbers wrap around.
-fn prefix(resource: usize) -> String {
-    format!("/registry/{}/", RESOURCES[resource % RESOURCES.len()])
+fn prefix(root: &str, resource: usize) -> String {
+    format!("{root}registry/{}/", RESOURCES[resource % RESOURCES.len()])
 }
 
 /// Runs the mix until the budget is spent.
@@ -147,6 +150,7 @@ pub(super) async fn run(mixed: &Mixed) -> Result<Report, Failure> {
     let clients = (0..).zip(connections.clients(settings));
     let workers = clients.map(|(number, client)| ApiServer {
         client,
+        prefix: settings.prefix.clone(),
         key_size,
         limit: mixed.limit,
         objects,
@@ -159,7 +163,7 @@ pub(super) async fn run(mixed: &Mixed) -> Result<Report, Failure> {
     // The watches count events until this set is dropped.
     let mut watching = JoinSet::new();
     for number in 0..mixed.watches {
-        let mut create = watch::of_prefix(&prefix(number));
+        let mut create = watch::of_prefix(&prefix(&settings.prefix, number));
         create.prev_kv = true;
         let mut stream = watch::open(connections.of(number), create, 1).await?;
         let events = events.clone();

@@ -23,8 +23,8 @@ use super::servers::{Cost, Usage, reset_peaks};
 use super::settings::Settings;
 use super::source::range_of;
 use super::worker::{Worker, drive};
-use crate::exit::Failure;
-use quorate::proto::etcdserverpb::RangeRequest;
+use quorate_base::proto::etcdserverpb::RangeRequest;
+use quorate_cli::exit::Failure;
 use single::{Call, preload};
 use std::time::{Duration, Instant};
 

@@ -1,14 +1,14 @@
 //! Loads of single, unconditional requests: puts, gets and ranges.
 
-use crate::bench::args::Keys;
-use crate::bench::connections::{Client, Connections};
-use crate::bench::settings::Settings;
-use crate::bench::source::Source;
-use crate::bench::tally::Response;
-use crate::bench::worker::{Worker, drive};
-use crate::exit::{Context, Exit, Failure};
-use quorate::proto::etcdserverpb::request_op::Request;
-use quorate::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use crate::args::Keys;
+use crate::connections::{Client, Connections};
+use crate::settings::Settings;
+use crate::source::Source;
+use crate::tally::Response;
+use crate::worker::{Worker, drive};
+use quorate_base::proto::etcdserverpb::request_op::Request;
+use quorate_base::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use quorate_cli::exit::{Context, Exit, Failure};
 use std::time::Duration;
 use tonic::Status;
 

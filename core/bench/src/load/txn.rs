@@ -1,12 +1,12 @@
 //! Guarded creates and updates, as a Kubernetes API server sends them.
 
 use super::{guarded, measure};
-use crate::bench::args::{Txn, TxnKind};
-use crate::bench::connections::{Client, Connections};
-use crate::bench::report::Report;
-use crate::bench::tally::Response;
-use crate::bench::worker::Worker;
-use crate::exit::Failure;
+use crate::args::{Txn, TxnKind};
+use crate::connections::{Client, Connections};
+use crate::report::Report;
+use crate::tally::Response;
+use crate::worker::Worker;
+use quorate_cli::exit::Failure;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use tonic::Status;

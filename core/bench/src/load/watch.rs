@@ -3,23 +3,23 @@
 
 use super::costed;
 use super::watch_board::Board;
-use crate::bench::args::Watch;
-use crate::bench::connections::Connections;
-use crate::bench::limits::Limits;
-use crate::bench::report::Report;
-use crate::bench::servers::Usage;
-use crate::bench::settings::Settings;
-use crate::bench::source::{Source, end_of, number_in};
-use crate::bench::tally::{Response, Tally};
-use crate::client::Channel;
-use crate::exit::{Context, Exit, Failure};
+use crate::args::Watch;
+use crate::connection::{Connection, RENEWALS};
+use crate::connections::Connections;
+use crate::limits::Limits;
+use crate::report::Report;
+use crate::servers::Usage;
+use crate::settings::Settings;
+use crate::source::{Source, end_of, number_in};
+use crate::tally::{Response, Tally};
 use futures_util::stream::{self, StreamExt};
-use quorate::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use quorate::runtime::watch;
+use quorate_base::proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_base::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_cli::exit::{Context, Exit, Failure};
+use quorate_runtime::watch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 const MAX_WATCHERS: u64 = 100_000;
 const MAX_PUTS: u64 = 10_000_000;
@@ -27,7 +27,7 @@ const MAX_PUTS: u64 = 10_000_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The field with the memory that one more watcher takes in all servers together.
-pub(in crate::bench) const BYTES_PER_WATCHER: &str = "bytes_per_watcher";
+pub(crate) const BYTES_PER_WATCHER: &str = "bytes_per_watcher";
 
 /// Opens the watchers, puts until the budget is spent, and waits for the events.
 pub(super) async fn run(load: &Watch) -> Result<Report, Failure> {
@@ -88,19 +88,40 @@ pub(super) async fn run(load: &Watch) -> Result<Report, Failure> {
 /// Opens a stream with `watchers` equal watchers. Waits until the server has confirmed them,
 /// because they might miss the events of earlier puts.
 pub(super) async fn open(
-    channel: &Channel,
+    connection: &Connection,
     create: WatchCreateRequest,
     watchers: usize,
 ) -> Result<Streaming<WatchResponse>, Failure> {
+    let what = "opening a watch";
+    for _ in 0..RENEWALS {
+        let begun = Instant::now();
+        let renewed = match open_once(connection, create.clone(), watchers).await {
+            Ok(responses) => return Ok(responses),
+            Err(refusal) => connection.renew(refusal, begun).await,
+        };
+        renewed.context(Exit::Failed, what)?;
+    }
+    open_once(connection, create, watchers)
+        .await
+        .context(Exit::Failed, what)
+}
+
+async fn open_once(
+    connection: &Connection,
+    create: WatchCreateRequest,
+    watchers: usize,
+) -> Result<Streaming<WatchResponse>, Status> {
     let request = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
     // The end of the request stream would end the watches.
     let requests = stream::iter(vec![request; watchers]).chain(stream::pending());
-    let (call, what) = (channel.watch().watch(requests).await, "opening a watch");
-    let mut responses = call.context(Exit::Failed, what)?.into_inner();
+    let mut responses = connection.watch().watch(requests).await?.into_inner();
     for _ in 0..watchers {
-        responses.message().await.context(Exit::Failed, what)?;
+        // A server refuses a watcher by a response, and not by a status.
+        if let Some(refusal) = responses.message().await?.filter(|it| it.canceled) {
+            return Err(Status::cancelled(refusal.cancel_reason));
+        }
     }
     Ok(responses)
 }
@@ -116,8 +137,13 @@ pub(super) fn of_prefix(prefix: &str) -> WatchCreateRequest {
 
 /// Puts `rate` keys a second. At rate 0 each put waits until every watcher has seen the last one.
 /// Returns the numbers of successful and failed puts.
-async fn put_all(settings: &Settings, channel: &Channel, board: &Board, rate: u32) -> (u64, u64) {
-    let mut kv = channel.kv();
+async fn put_all(
+    settings: &Settings,
+    connection: &Connection,
+    board: &Board,
+    rate: u32,
+) -> (u64, u64) {
+    let mut kv = connection.kv();
     let mut source = Source::single(settings);
     let start = Instant::now();
     let (mut sent, mut failed) = (0, 0);

@@ -6,25 +6,20 @@ use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate::proto::etcdserverpb::kv_client::KvClient;
-use quorate::proto::etcdserverpb::lease_client::LeaseClient;
-use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate::proto::etcdserverpb::watch_client::WatchClient;
-use std::future::Future;
+use quorate_base::proto::etcdserverpb::StatusResponse;
+use quorate_base::proto::etcdserverpb::kv_client::KvClient;
+use quorate_base::proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use std::io;
 use std::pin::Pin;
 use std::task::{self, Poll};
-use std::time::Duration;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tower_service::Service;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection for tonic's generated clients. Clones share it. It never reconnects, because a load
 /// generator that reconnects silently would hide the outage that it measures.
 #[derive(Clone)]
-pub(crate) struct Channel {
+pub struct Channel {
     sender: SendRequest<Body>,
     origin: Uri,
     /// The user token that every request carries.
@@ -32,25 +27,30 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Self, Failure> {
-        let what = format!("connecting to {endpoint}");
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(endpoint.address()))
-            .await
-            .context(Exit::Unreachable, &what)?
-            .context(Exit::Unreachable, &what)?;
-        // Requests are small and wait for their responses. Nagle's algorithm would add to the
-        // measured latency.
-        stream.set_nodelay(true).context(Exit::Failed, &what)?;
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .handshake(TokioIo::new(stream))
-            .await
-            .context(Exit::Unreachable, &what)?;
+    /// Connects without TLS.
+    ///
+    /// # Errors
+    /// When the endpoint cannot be reached.
+    pub async fn connect(endpoint: &Endpoint) -> Result<Self, Failure> {
+        let url = format!("http://{endpoint}");
+        let connected = async { Self::over(endpoint.dial().await?, &url).await }.await;
+        connected.context(Exit::Unreachable, format!("connecting to {endpoint}"))
+    }
+
+    /// Begins HTTP/2 on a stream to the server at `url`.
+    ///
+    /// # Errors
+    /// When the stream fails, or `url` is malformed.
+    pub async fn over(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        url: &str,
+    ) -> io::Result<Self> {
+        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // Every request on the connection gets the connection's error, so the error is dropped
         // here.
         tokio::spawn(async { drop(connection.await) });
-        let origin = format!("http://{endpoint}")
-            .parse()
-            .context(Exit::Usage, &what)?;
+        let origin = url.parse().map_err(io::Error::other)?;
         Ok(Self {
             sender,
             origin,
@@ -59,30 +59,23 @@ impl Channel {
     }
 
     /// The same connection, on which every request carries this user token.
-    pub(crate) fn with_token(self, token: Option<HeaderValue>) -> Self {
+    pub fn with_token(self, token: Option<HeaderValue>) -> Self {
         Self { token, ..self }
     }
 
     /// The target of requests, for generated clients that have no method here.
-    pub(crate) fn origin(&self) -> Uri {
+    pub fn origin(&self) -> Uri {
         self.origin.clone()
     }
 
     /// The client takes responses of any size, as etcd's own client does.
-    pub(crate) fn kv(&self) -> KvClient<Channel> {
+    pub fn kv(&self) -> KvClient<Channel> {
         KvClient::with_origin(self.clone(), self.origin.clone())
             .max_decoding_message_size(usize::MAX)
     }
 
-    pub(crate) fn watch(&self) -> WatchClient<Channel> {
-        WatchClient::with_origin(self.clone(), self.origin.clone())
-    }
-
-    pub(crate) fn lease(&self) -> LeaseClient<Channel> {
-        LeaseClient::with_origin(self.clone(), self.origin.clone())
-    }
-
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Channel> {
+    /// The client for the status and the hashes of a node.
+    pub fn maintenance(&self) -> MaintenanceClient<Channel> {
         MaintenanceClient::with_origin(self.clone(), self.origin.clone())
     }
 }
@@ -102,4 +95,10 @@ impl Service<Request<Body>> for Channel {
         }
         Box::pin(self.sender.send_request(request))
     }
+}
+
+/// Whether the node that has sent this status is the leader.
+pub fn leads(status: &StatusResponse) -> bool {
+    let own = status.header.as_ref().map(|header| header.member_id);
+    own == Some(status.leader) && status.leader != 0
 }

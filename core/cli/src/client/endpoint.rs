@@ -1,24 +1,34 @@
 //! The address of a server for clients.
 
 use std::fmt::{self, Display};
+use std::io;
 use std::net::IpAddr;
+use std::time::Duration;
+use tokio::net::TcpStream;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     host: String,
     port: u16,
 }
 
 impl Endpoint {
-    pub(crate) fn local(port: u16) -> Self {
+    /// A port of 127.0.0.1.
+    pub fn local(port: u16) -> Self {
         Self {
             host: "127.0.0.1".into(),
             port,
         }
     }
 
-    pub(crate) fn parse(typed: &str) -> Result<Self, String> {
+    /// Reads `host:port`, with or without `http://`.
+    ///
+    /// # Errors
+    /// With a line for the user.
+    pub fn parse(typed: &str) -> Result<Self, String> {
         let rest = typed.strip_prefix("http://").unwrap_or(typed);
         let (host, port) = rest
             .rsplit_once(':')
@@ -36,18 +46,27 @@ impl Endpoint {
         })
     }
 
-    pub(crate) fn is_loopback(&self) -> bool {
-        is_loopback(&self.host)
+    /// The name or the IP address, without brackets.
+    pub fn host(&self) -> &str {
+        &self.host
     }
 
-    pub(crate) fn address(&self) -> (&str, u16) {
-        (&self.host, self.port)
+    /// Opens a TCP connection.
+    ///
+    /// # Errors
+    /// When the server does not accept it in time.
+    pub async fn dial(&self) -> io::Result<TcpStream> {
+        let connecting = TcpStream::connect((self.host(), self.port));
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
+        // Requests are small and wait for their responses. Nagle's algorithm would delay them.
+        stream.set_nodelay(true)?;
+        Ok(stream)
     }
 }
 
 /// Whether only processes of this machine can connect to a host. An IPv6 address may be in
 /// brackets.
-pub(crate) fn is_loopback(host: &str) -> bool {
+pub fn is_loopback(host: &str) -> bool {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -1,12 +1,12 @@
-//! The user in whose name `quorate status --endpoints` asks.
+//! The user in whose name a command calls endpoints.
 
 use crate::client::Channel;
 use crate::exit::{Context, Exit, Failure};
 use clap::Args;
 use http::HeaderValue;
-use quorate::etcd_error::EtcdError;
-use quorate::proto::etcdserverpb::AuthenticateRequest;
-use quorate::proto::etcdserverpb::auth_client::AuthClient;
+use quorate_base::etcd_error::EtcdError;
+use quorate_base::proto::etcdserverpb::AuthenticateRequest;
+use quorate_base::proto::etcdserverpb::auth_client::AuthClient;
 use std::fmt;
 use std::time::Duration;
 
@@ -14,10 +14,9 @@ use std::time::Duration;
 const LOGIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// A user and a password, as `etcdctl` takes them.
-#[derive(Args)]
-pub(super) struct Login {
-    /// The user for --endpoints while authentication is on. Any user will do. The node on this
-    /// machine needs none.
+#[derive(Clone, Args)]
+pub struct Login {
+    /// The user for --endpoints while authentication is on.
     #[arg(
         long,
         env = "QUORATE_USER",
@@ -42,7 +41,7 @@ impl Login {
     ///
     /// # Errors
     /// When the user has no password.
-    pub(super) fn request(&self) -> Result<Option<AuthenticateRequest>, Failure> {
+    pub fn request(&self) -> Result<Option<AuthenticateRequest>, Failure> {
         let Some(user) = self.user.as_deref() else {
             return Ok(None);
         };
@@ -62,7 +61,7 @@ impl Login {
 ///
 /// # Errors
 /// When the password is wrong, or the node reaches no quorum that could check it.
-pub(super) async fn token(
+pub async fn log_in(
     channel: &Channel,
     request: AuthenticateRequest,
 ) -> Result<Option<HeaderValue>, Failure> {

@@ -2,12 +2,12 @@
 //!
 //! * `endpoint`: the address of a server
 //! * `channel`: one connection, and etcd's clients on it
-//! * `leader`: finds the leader among several endpoints
+//! * `login`: a user, and its token
 
 mod channel;
 mod endpoint;
-mod leader;
+mod login;
 
-pub(crate) use channel::Channel;
-pub(crate) use endpoint::{Endpoint, is_loopback};
-pub(crate) use leader::leader;
+pub use channel::{Channel, leads};
+pub use endpoint::{Endpoint, is_loopback};
+pub use login::{Login, log_in};

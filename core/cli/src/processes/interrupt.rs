@@ -6,7 +6,10 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Runs `work` until it ends or SIGINT or SIGTERM arrives. In both cases the clean-up of `work`
 /// runs: it kills the nodes that it started and removes their directories. A process that dies of
 /// the signal could not do that.
-pub(crate) async fn or_interrupted(
+///
+/// # Errors
+/// With the error of `work`, or after a signal.
+pub async fn or_interrupted(
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let listen = |kind| signal(kind).context(Exit::Failed, "listening for signals");

@@ -1,9 +1,9 @@
-//! Nodes as child processes on loopback, for `quorate demo` and `quorate bench compare`.
+//! Nodes as child processes on loopback, for `quorate demo` and `quorate-bench compare`.
 //!
 //! * `program`: the program of a node and its command line
-//! * `node`: one node with its ports, directory and process
+//! * `node`: the process of one node
 //! * `cluster`: several nodes
-//! * `ports`: free loopback ports
+//! * `ports`: free loopback ports; `scratch`: a directory for the data
 //! * `interrupt`: ends a run early when the user interrupts it
 
 mod cluster;
@@ -11,8 +11,10 @@ mod interrupt;
 mod node;
 mod ports;
 mod program;
+mod scratch;
 
-pub(crate) use cluster::Cluster;
-pub(crate) use interrupt::or_interrupted;
-pub(crate) use ports::Port;
-pub(crate) use program::Program;
+pub use cluster::{Cluster, wait_for};
+pub use interrupt::or_interrupted;
+pub use ports::Port;
+pub use program::{NodeLocation, Program, Quorate};
+pub use scratch::Scratch;

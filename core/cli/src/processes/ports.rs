@@ -14,15 +14,19 @@ const PORTS: Range<u16> = 20_000..32_768;
 /// A TCP port that was free when it was taken. Until it is dropped, no other process can take it
 /// through this module.
 #[derive(Debug)]
-pub(crate) struct Port {
-    pub(crate) number: u16,
+pub struct Port {
+    /// The number of the port.
+    pub number: u16,
     /// The UDP port of the same number.
     _lock: UdpSocket,
 }
 
 impl Port {
     /// Takes the first free port.
-    pub(crate) fn take() -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub fn take() -> io::Result<Self> {
         let port = PORTS.into_iter().find_map(|number| {
             let address = (Ipv4Addr::LOCALHOST, number);
             let _lock = UdpSocket::bind(address).ok()?;

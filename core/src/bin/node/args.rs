@@ -3,8 +3,7 @@
 use crate::admin::{client_cert, commands, rotate_ca};
 use crate::exit::Failure;
 use crate::{
-    bench, demo, etcd_flags, kubernetes, kubernetes_fetch, manuals, recover, restore, sql, start,
-    status,
+    demo, etcd_flags, kubernetes, kubernetes_fetch, manuals, recover, restore, sql, start, status,
 };
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
@@ -112,9 +111,6 @@ pub(crate) enum Command {
     /// Start three nodes, kill one under load, and see that nothing is lost.
     #[command(long_about = demo::args::ABOUT)]
     Demo(demo::args::Arguments),
-    /// Measure any etcd v3 endpoints, or compare a cluster of ours with one of etcd's.
-    #[command(long_about = bench::args::ABOUT)]
-    Bench(bench::args::Arguments),
     /// Write the man pages and the shell completions.
     #[command(hide = true)]
     Manuals(manuals::Arguments),

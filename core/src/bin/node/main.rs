@@ -15,10 +15,8 @@
 //! * `sql`: the SQL databases
 //! * `status`: shows the state of a cluster
 //! * `kubernetes_fetch`: downloads the programs that `kubernetes_releases` lists
-//! * `demo` and `bench`: commands that run clusters of their own; `processes`: the nodes of these
+//! * `demo`: kills the leader of a cluster of its own
 //! * `systemd`: notifies the service manager; `manuals`: man pages and completions
-//! * `client`: how commands talk to nodes
-//! * `print`: standard output; `exit`: exit codes and messages
 //!
 //! Only this binary and `runtime/tokio.rs` touch the real machine: its clock, processes and files.
 #![expect(
@@ -33,14 +31,11 @@
 mod admin;
 mod args;
 mod auth_token;
-mod bench;
-mod client;
 mod client_tls;
 mod config;
 mod demo;
 mod etcd_flags;
 mod etcd_settings;
-mod exit;
 mod fd_limit;
 mod file_modes;
 mod join_line;
@@ -51,8 +46,6 @@ mod log;
 mod manuals;
 mod next_steps;
 mod own_address;
-mod print;
-mod processes;
 mod recover;
 mod restore;
 mod settings;
@@ -62,6 +55,7 @@ mod status;
 mod systemd;
 
 use args::{Cli, Command};
+use quorate_cli::{client, exit, print, processes};
 use std::process::ExitCode;
 
 #[cfg(feature = "jemalloc")]
@@ -72,7 +66,7 @@ fn main() -> ExitCode {
     quorate::sql::bound_sessions();
     let cli = match Cli::read() {
         Ok(cli) => cli,
-        Err(failure) => return exit::report(Err(failure)),
+        Err(failure) => return exit::report("quorate", Err(failure)),
     };
     let command = cli.command;
     if matches!(
@@ -102,8 +96,7 @@ fn main() -> ExitCode {
         Command::Supervised(arguments) => kubernetes::process::become_program(&arguments),
         Command::Kubernetes(command) => kubernetes_fetch::run(&command),
         Command::Demo(arguments) => demo::run(&arguments),
-        Command::Bench(arguments) => bench::run(&arguments),
         Command::Manuals(arguments) => manuals::run(&arguments),
     };
-    exit::report(outcome)
+    exit::report("quorate", outcome)
 }

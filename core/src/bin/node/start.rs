@@ -354,7 +354,7 @@ impl StopSignals {
 fn refusal(error: &NodeError) -> Failure {
     let exit = match error {
         NodeError::Directory(DirectoryError::InUse { .. }) => Exit::InUse,
-        NodeError::Directory(DirectoryError::Left { .. }) => Exit::Left,
+        NodeError::Directory(DirectoryError::Left { .. }) => Exit::Removed,
         NodeError::Listen { error, .. } if error.kind() == io::ErrorKind::AddrInUse => Exit::InUse,
         NodeError::Listen { .. } => Exit::Failed,
         NodeError::NoAddress => Exit::Unreachable,

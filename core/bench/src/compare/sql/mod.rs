@@ -19,15 +19,15 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::Scratch;
-use super::bar::Bar;
 use super::figures::Figures;
 use super::plan::{Figure, Selection};
 use super::table::row;
-use crate::bench::args::{Compare, Load};
-use crate::bench::load;
-use crate::bench::servers::{Cost, Usage};
-use crate::bench::settings::MAX_TOTAL;
-use crate::exit::{Context, Exit, Failure};
+use super::target::Target;
+use crate::args::{Compare, Load};
+use crate::load;
+use crate::servers::{Cost, Usage};
+use crate::settings::MAX_TOTAL;
+use quorate_cli::exit::{Context, Exit, Failure};
 
 const NODES: usize = 3;
 const DATABASE: &str = "bench";
@@ -51,16 +51,16 @@ const PUT_ALONE: &str = "SQL, p99 of a put: without SQL, ms";
 const PUT_BESIDE: &str = "SQL, p99 of a put: beside 64 writers, ms";
 const PUT_TIMES: &str = "SQL, p99 of a put: beside to without";
 
-const FIGURES: [(&str, Bar, usize); 9] = [
-    (ONE, Bar::AtLeastTimes(1.2), 0),
-    (MANY, Bar::AtLeastTimes(10.0), 0),
-    (LOCKED, Bar::AtMost(0.0), 0),
-    (LOG, Bar::AtMostTimes(0.1), 0),
-    (WRITTEN, Bar::None, 0),
-    (MEMORY, Bar::AtMost(100.0), 0),
-    (PUT_ALONE, Bar::None, 2),
-    (PUT_BESIDE, Bar::None, 2),
-    (PUT_TIMES, Bar::AtMost(3.0), 1),
+const FIGURES: [(&str, Target, usize); 9] = [
+    (ONE, Target::AtLeastTimes(1.2), 0),
+    (MANY, Target::AtLeastTimes(10.0), 0),
+    (LOCKED, Target::AtMost(0.0), 0),
+    (LOG, Target::AtMostTimes(0.1), 0),
+    (WRITTEN, Target::None, 0),
+    (MEMORY, Target::AtMost(100.0), 0),
+    (PUT_ALONE, Target::None, 2),
+    (PUT_BESIDE, Target::None, 2),
+    (PUT_TIMES, Target::AtMost(3.0), 1),
 ];
 
 /// The outcome of a statement.
@@ -82,9 +82,9 @@ enum Client {
 
 /// The wanted lines of the table.
 pub(super) fn figures(wanted: &Selection) -> Vec<Figure> {
-    let figure = |(name, bar, decimals): (&str, Bar, usize)| Figure {
+    let figure = |(name, target, decimals): (&str, Target, usize)| Figure {
         name: name.into(),
-        bar,
+        target,
         decimals,
     };
     let all = FIGURES.into_iter().map(figure);
@@ -97,7 +97,6 @@ pub(super) async fn compare(
     wanted: &Selection,
     directory: &Path,
 ) -> Result<String, Failure> {
-    let ourselves = std::env::current_exe().context(Exit::Failed, "finding this program")?;
     let help = Command::new(&compare.dqlite).arg("--help").output();
     let has_dqlite = help.is_ok_and(|help| help.status.success());
     if !has_dqlite {
@@ -110,7 +109,7 @@ pub(super) async fn compare(
         for is_dqlite in [dqlite_first, !dqlite_first] {
             let scratch = Scratch::new(directory, "sql")?;
             let (name, cluster, figures) = if !is_dqlite {
-                let cluster = ours::Cluster::start(&ourselves, &scratch.0).await?;
+                let cluster = ours::Cluster::start(&compare.quorate(), &scratch.0).await?;
                 ("quorate", Cluster::Ours(cluster), &mut ours)
             } else if has_dqlite {
                 let cluster = dqlite::Cluster::start(&compare.dqlite, &scratch.0).await;
@@ -127,7 +126,7 @@ pub(super) async fn compare(
     }
     let mut text = format!(
         "\nThe large database has {} MiB.\n\n\
-        | figure | dqlite | quorate | ratio | bar | |\n|---|--:|--:|--:|---|---|\n",
+        | figure | dqlite | quorate | ratio | target | |\n|---|--:|--:|--:|---|---|\n",
         compare.sql_mib
     );
     for figure in figures(wanted) {

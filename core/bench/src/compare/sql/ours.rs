@@ -9,8 +9,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 
 use super::{DATABASE, NODES, Written, connect, used_bytes};
-use crate::exit::{Context, Exit, Failure};
-use crate::processes::{self, Port, Program};
+use quorate_cli::exit::{Context, Exit, Failure};
+use quorate_cli::processes::{self, NodeLocation, Port, Program, Quorate};
 
 /// The nodes, with one database.
 pub(super) struct Cluster {
@@ -25,25 +25,15 @@ impl Cluster {
     pub(super) async fn start(program: &Path, directory: &Path) -> Result<Self, Failure> {
         let ports: io::Result<Vec<_>> = (0..NODES).map(|_| Port::take()).collect();
         let ports = ports.context(Exit::Failed, "looking for a free port")?;
-        let flags = |index: usize| {
-            let listen = format!("--listen-sql=127.0.0.1:{}", ports[index].number);
-            vec![listen, "--sql-max-database-mib=65536".to_owned()]
-        };
-        let ours = Program::Quorate(program.to_owned());
-        let nodes = processes::Cluster::start_with(ours, directory, NODES, flags).await?;
-        let mut create = Command::new(program);
-        create.args(["sql", "create", DATABASE, "--data-dir"]);
-        let created = create.arg(directory.join(nodes.name(0))).output();
-        let created = created.context(Exit::Failed, "creating the database")?;
-        if !created.status.success() {
-            let said = String::from_utf8_lossy(&created.stderr).into_owned();
-            return Err(Failure::new(Exit::Failed, said));
-        }
+        let quorate = || Quorate(program.to_owned());
+        let with_sql = WithSql(quorate(), ports.iter().map(|port| port.number).collect());
+        let nodes = processes::Cluster::start(with_sql, directory, NODES).await?;
+        let token = quorate().ask(nodes.place(0), &["sql", "create", DATABASE])?;
         let leader = nodes.leader().await?;
         Ok(Self {
             leader,
-            leader_directory: directory.join(nodes.name(leader)),
-            token: String::from_utf8_lossy(&created.stdout).trim().to_owned(),
+            leader_directory: nodes.place(leader).directory.clone(),
+            token: token.trim().to_owned(),
             nodes,
             ports,
         })
@@ -61,6 +51,18 @@ impl Cluster {
             stream: connect(self.ports[self.leader].number).await?,
             head: format!("POST /v2/pipeline HTTP/1.1\r\nAuthorization: Bearer {token}\r\n"),
         })
+    }
+}
+
+/// Our program, with the SQL port of each node.
+struct WithSql(Quorate, Vec<u16>);
+
+impl Program for WithSql {
+    fn command(&self, places: &[NodeLocation], index: usize) -> Result<Command, Failure> {
+        let mut command = self.0.command(places, index)?;
+        command.arg(format!("--listen-sql=127.0.0.1:{}", self.1[index]));
+        command.arg("--sql-max-database-mib=65536");
+        Ok(command)
     }
 }
 

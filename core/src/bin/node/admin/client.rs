@@ -8,10 +8,9 @@ use quorate::proto::admin::admin_client::AdminClient;
 use quorate::runtime::Stream;
 use quorate::transport::{Channel, ChannelOptions, Dial};
 use tokio::net::UnixStream;
-use tonic::{Code, Status};
 
 use super::path::SocketPath;
-use crate::exit::{Context, Exit, Failure};
+use crate::exit::{Exit, Failure};
 
 /// The timeout of a response. It is longer than any request that the cluster has to commit,
 /// removals included.
@@ -76,24 +75,7 @@ pub(crate) fn call<T>(
     data_dir: &Path,
     conversation: impl AsyncFnOnce(Client) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context(Exit::Failed, "starting the runtime")?;
-    runtime.block_on(async { conversation(connect(data_dir).await?).await })
-}
-
-/// Maps the status of a rejected call to an exit code.
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        let exit = match status.code() {
-            Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
-            Code::InvalidArgument => Exit::Usage,
-            Code::FailedPrecondition => Exit::Refused,
-            _ => Exit::Failed,
-        };
-        Failure::new(exit, status.message())
-    }
+    quorate_cli::block_on(async { conversation(connect(data_dir).await?).await })
 }
 
 struct SocketDial(SocketPath);

@@ -1,7 +1,6 @@
 //! The arguments of `quorate demo`, as typed.
 
-use crate::exit::Failure;
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, value_parser};
 use std::path::PathBuf;
 
 /// The long help of `quorate demo`.
@@ -15,14 +14,14 @@ directory that is removed at the end. Exit code 7: an acknowledged write is lost
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Clients that write, each with one request in flight.
-    #[arg(long, default_value_t = 8)]
-    pub(super) clients: usize,
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u16).range(1..=256))]
+    pub(super) clients: u16,
     /// Milliseconds of writing before the first kill and after each.
-    #[arg(long, default_value_t = 2_000)]
+    #[arg(long, default_value_t = 2_000, value_parser = value_parser!(u64).range(1..=600_000))]
     pub(super) phase_ms: u64,
     /// How many times a node is killed.
-    #[arg(long, default_value_t = 1)]
-    pub(super) kills: usize,
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=1000))]
+    pub(super) kills: u16,
     /// Which node is killed.
     #[arg(long, value_enum, default_value_t = Victim::Leader)]
     pub(super) victim: Victim,
@@ -44,28 +43,4 @@ pub(super) enum Victim {
     Leader,
     /// Any of the three nodes.
     Any,
-}
-
-impl Arguments {
-    /// Reports every invalid argument.
-    pub(super) fn check(&self) -> Result<(), Failure> {
-        let rules = [
-            ((1..=256).contains(&self.clients), "--clients is 1 to 256"),
-            (
-                (1..=600_000).contains(&self.phase_ms),
-                "--phase-ms is 1 to 600000",
-            ),
-            ((1..=1000).contains(&self.kills), "--kills is 1 to 1000"),
-        ];
-        let errors = rules
-            .iter()
-            .filter(|(holds, _)| !holds)
-            .map(|(_, rule)| (*rule).to_owned());
-        let errors: Vec<String> = errors.collect();
-        if errors.is_empty() {
-            Ok(())
-        } else {
-            Err(Failure::usage(&errors))
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! The outcome of each write, and the check against what a node holds.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The outcome of a write, as the client knows it.
@@ -15,79 +15,57 @@ pub(super) enum Outcome {
 
 /// Every write of every client. Each key is written once, with a value that belongs to it.
 #[derive(Default)]
-pub(super) struct Ledger(Mutex<Book>);
-
-#[derive(Default)]
-struct Book {
-    outcomes: BTreeMap<String, Outcome>,
-    acknowledged: usize,
+pub(super) struct Ledger {
+    outcomes: RefCell<BTreeMap<String, Outcome>>,
     /// The start and the acknowledgement of each write, in the order of the acknowledgements.
-    times: Vec<(Instant, Instant)>,
+    times: RefCell<Vec<(Instant, Instant)>>,
 }
 
 /// The state of the writes on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Judgement {
-    pub(super) acknowledged: usize,
     /// Acknowledged writes that are missing or have another value.
     pub(super) lost: Vec<String>,
-    pub(super) unanswered: usize,
+    pub(super) unknown: usize,
     pub(super) of_these_there: usize,
 }
 
 impl Ledger {
     pub(super) fn record(&self, key: String, outcome: Outcome, begun: Instant) {
-        let mut book = self.book();
         if outcome == Outcome::Acknowledged {
-            book.times.push((begun, Instant::now()));
-            book.acknowledged += 1;
+            self.times.borrow_mut().push((begun, Instant::now()));
         }
-        book.outcomes.insert(key, outcome);
+        self.outcomes.borrow_mut().insert(key, outcome);
     }
 
     pub(super) fn acknowledged(&self) -> usize {
-        self.book().acknowledged
+        self.times.borrow().len()
     }
 
     /// The time from `moment` to the first acknowledgement of a write that began after it. A write
     /// that was already in flight may still succeed, so it does not count.
     pub(super) fn first_success_after(&self, moment: Instant) -> Option<Duration> {
-        let book = self.book();
-        let recent = book
-            .times
-            .iter()
-            .rev()
-            .take_while(|(_, ended)| *ended > moment);
+        let times = self.times.borrow();
+        let recent = times.iter().rev().take_while(|(_, ended)| *ended > moment);
         let begun_after = recent.filter(|(begun, _)| *begun > moment);
         begun_after.map(|(_, ended)| *ended - moment).min()
     }
 
     /// Compares the outcomes of the writes with the content of a node.
     pub(super) fn judge(&self, found: &BTreeMap<String, String>) -> Judgement {
-        let book = self.book();
         let mut judgement = Judgement::default();
-        for (key, outcome) in &book.outcomes {
+        for (key, outcome) in &*self.outcomes.borrow() {
             let there = found.get(key).is_some_and(|value| *value == value_of(key));
             match outcome {
-                Outcome::Acknowledged => {
-                    judgement.acknowledged += 1;
-                    if !there {
-                        judgement.lost.push(key.clone());
-                    }
-                }
+                Outcome::Acknowledged if there => {}
+                Outcome::Acknowledged => judgement.lost.push(key.clone()),
                 Outcome::Unknown => {
-                    judgement.unanswered += 1;
+                    judgement.unknown += 1;
                     judgement.of_these_there += usize::from(there);
                 }
             }
         }
         judgement
-    }
-
-    fn book(&self) -> MutexGuard<'_, Book> {
-        // The panic of a writer fails the demo when the writer is joined. The ledger itself is
-        // consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +111,7 @@ mod tests {
         let ledger = ledger(&[("a", Outcome::Unknown), ("b", Outcome::Unknown)]);
         let judgement = ledger.judge(&found(&["a"]));
         assert!(judgement.lost.is_empty());
-        assert_eq!((judgement.unanswered, judgement.of_these_there), (2, 1));
+        assert_eq!((judgement.unknown, judgement.of_these_there), (2, 1));
     }
 
     #[test]

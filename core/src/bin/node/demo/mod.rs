@@ -16,127 +16,100 @@ mod writer;
 
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
-use crate::processes::{Cluster, Program, or_interrupted};
+use crate::processes::{Cluster, Quorate, Scratch, or_interrupted, wait_for};
 use args::{Arguments, Victim};
-use ledger::{Judgement, Ledger};
+use futures_util::future::{join, join_all};
+use ledger::Ledger;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use readback::Content;
-use std::fs;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::cell::Cell;
+use std::env;
+use std::path::Path;
 use std::time::{Duration, Instant};
-use writer::Writers;
 
 const NODES: usize = 3;
 /// Longer than any stall that a healthy cluster shows.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(1);
 
 /// Runs the demo. Fails with [`Exit::Lost`] if an acknowledged write is lost.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    arguments.check()?;
-    tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context(Exit::Failed, "starting the runtime")?
-        .block_on(or_interrupted(tell(arguments)))
+    let parent = arguments.directory.clone().unwrap_or_else(env::temp_dir);
+    let directory = Scratch::new(&parent, &format!("quorate-demo-{}", std::process::id()))?;
+    let outcome = quorate_cli::block_on(or_interrupted(show(arguments, &directory.0)));
+    if arguments.keep {
+        std::mem::forget(directory);
+    }
+    outcome
 }
 
-async fn tell(arguments: &Arguments) -> Result<(), Failure> {
-    let directory = Scratch::new(arguments)?;
-    say!(
-        "Three nodes start on loopback, with their data under {} ...",
-        directory.path.display()
-    );
-    let begun = Instant::now();
-    let mut cluster = Cluster::start(Program::ourselves()?, &directory.path, NODES).await?;
-    for (index, endpoint) in cluster.endpoints().iter().enumerate() {
-        let pid = cluster.pid(index).unwrap_or_default();
-        say!(
-            "  {}: process {pid}, clients are served at {endpoint}",
-            cluster.name(index)
-        );
-    }
-    let leader = cluster.leader().await?;
-    say!(
-        "  all serve and vote after {}, {} leads",
-        seconds(begun.elapsed()),
-        cluster.name(leader)
-    );
-
+async fn show(arguments: &Arguments, directory: &Path) -> Result<(), Failure> {
+    let mut cluster = start(directory).await?;
     say!("{} clients write, each key once ...", arguments.clients);
-    let ledger = Arc::new(Ledger::default());
-    let writers = Writers::start(&cluster.endpoints(), arguments.clients, &ledger);
-    let phase = Duration::from_millis(arguments.phase_ms);
+    let (ledger, stop, endpoints) = (Ledger::default(), Cell::new(false), cluster.endpoints());
+    let writers = (0..arguments.clients).map(|it| writer::write(it, &endpoints, &ledger, &stop));
+    let faults = async {
+        let outcome = strike(arguments, &mut cluster, &ledger).await;
+        stop.set(true);
+        outcome
+    };
+    join(faults, join_all(writers)).await.0?;
+    let verdict = judge(&mut cluster, &ledger).await;
+    verdict.and(cluster.stop_all().await)
+}
+
+async fn start(directory: &Path) -> Result<Cluster, Failure> {
+    let (shown, begun) = (directory.display(), Instant::now());
+    say!("Three nodes start on loopback, with their data under {shown} ...");
+    let program = env::current_exe().context(Exit::Failed, "finding this program's own file")?;
+    let cluster = Cluster::start(Quorate(program), directory, NODES).await?;
+    for (index, pid) in cluster.pids().into_iter().enumerate() {
+        let (name, endpoint) = (&cluster.place(index).name, &cluster.place(index).client);
+        say!("  {name}: process {pid}, clients are served at {endpoint}");
+    }
+    let leader = &cluster.place(cluster.leader().await?).name;
+    let time = seconds(begun.elapsed());
+    say!("  all serve and vote after {time}, {leader} leads");
+    Ok(cluster)
+}
+
+/// Kills nodes, with a phase of writing before the first kill and after each.
+async fn strike(typed: &Arguments, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), Failure> {
+    let (phase, kills) = (Duration::from_millis(typed.phase_ms), typed.kills);
     tokio::time::sleep(phase).await;
     let acknowledged = ledger.acknowledged();
     say!("  {acknowledged} writes acknowledged in {}", seconds(phase));
-
-    let mut choice = StdRng::seed_from_u64(arguments.seed);
-    let mut stalls = Vec::with_capacity(arguments.kills);
-    for _ in 0..arguments.kills {
-        let victim = match arguments.victim {
+    let (mut choice, mut longest) = (StdRng::seed_from_u64(typed.seed), Duration::ZERO);
+    for _ in 0..kills {
+        let victim = match typed.victim {
             Victim::Leader => cluster.leader().await?,
             Victim::Any => choice.random_range(0..NODES),
         };
-        stalls.push(kill(&mut cluster, victim, &ledger).await?);
+        longest = longest.max(kill(cluster, victim, ledger).await?);
         tokio::time::sleep(phase).await;
     }
-    writers.stop().await?;
-    if let Some(longest) = stalls.iter().max().filter(|_| stalls.len() > 1) {
-        say!(
-            "The longest of {} stalls was {}.",
-            stalls.len(),
-            seconds(*longest)
-        );
+    if kills > 1 {
+        say!("The longest of {kills} stalls was {}.", seconds(longest));
     }
-    let verdict = judge(&mut cluster, &ledger).await;
-    cluster.stop_all().await?;
-    verdict
+    Ok(())
 }
 
 /// Kills a node under load, waits until writes succeed again, and restarts the node.
 async fn kill(cluster: &mut Cluster, victim: usize, ledger: &Ledger) -> Result<Duration, Failure> {
-    let leads = if cluster.leader().await? == victim {
-        ", the leader"
-    } else {
-        ""
-    };
-    say!(
-        "kill -9 {} ({}{leads}) ...",
-        cluster.pid(victim).unwrap_or_default(),
-        cluster.name(victim)
-    );
+    let (name, pid) = (cluster.place(victim).name.clone(), cluster.pids()[victim]);
+    let role = (cluster.leader().await? == victim).then_some(", the leader");
+    say!("kill -9 {pid} ({name}{}) ...", role.unwrap_or_default());
     let killed = Instant::now();
     cluster.kill(victim);
-    let stall = loop {
-        if let Some(stall) = ledger.first_success_after(killed) {
-            break stall;
-        }
-        if killed.elapsed() > STALL_LIMIT {
-            let message = format!(
-                "no write was acknowledged for {} after the kill",
-                seconds(STALL_LIMIT)
-            );
-            return Err(Failure::new(Exit::Failed, message));
-        }
-        tokio::time::sleep(POLL).await;
-    };
-    let leader = cluster.leader().await?;
-    say!(
-        "  the next write was acknowledged after {} ms; {} leads",
-        stall.as_millis(),
-        cluster.name(leader)
-    );
-    let begun = Instant::now();
+    let next_write = async || ledger.first_success_after(killed);
+    let stall = wait_for("a write after the kill", STALL_LIMIT, next_write).await?;
+    let leader = &cluster.place(cluster.leader().await?).name;
+    let (milliseconds, begun) = (stall.as_millis(), Instant::now());
+    say!("  the next write was acknowledged after {milliseconds} ms; {leader} leads");
     cluster.spawn(victim)?;
-    cluster.serving(victim).await?;
-    say!(
-        "  {} is back and serves after {}",
-        cluster.name(victim),
-        seconds(begun.elapsed())
-    );
+    cluster.ready().await?;
+    let time = seconds(begun.elapsed());
+    say!("  {name} is back and serves after {time}");
     Ok(stall)
 }
 
@@ -144,47 +117,32 @@ async fn kill(cluster: &mut Cluster, victim: usize, ledger: &Ledger) -> Result<D
 async fn judge(cluster: &mut Cluster, ledger: &Ledger) -> Result<(), Failure> {
     say!("Everything is read back, from each node ...");
     cluster.ready().await?;
-    let mut lost = 0;
-    let mut digests = Vec::with_capacity(NODES);
-    for (index, endpoint) in cluster.endpoints().iter().enumerate() {
-        let content = Content::read(endpoint).await?;
-        let Judgement {
-            acknowledged,
-            lost: missing,
-            unanswered,
-            of_these_there,
-        } = ledger.judge(&content.keys);
-        say!(
-            "  {}: {} of {acknowledged} acknowledged writes are there",
-            cluster.name(index),
-            acknowledged - missing.len()
-        );
-        if index == 0 && unanswered > 0 {
-            say!(
-                "  ({unanswered} writes were cut off without an answer; {of_these_there} took effect: either is right)"
-            );
+    let (acknowledged, mut lost, mut digests) = (ledger.acknowledged(), 0, Vec::new());
+    for index in 0..NODES {
+        let name = &cluster.place(index).name;
+        let content = Content::read(&cluster.place(index).client).await;
+        let content = content.context(Exit::Failed, format!("reading back from {name}"))?;
+        let found = ledger.judge(&content.keys);
+        let there = acknowledged - found.lost.len();
+        say!("  {name}: {there} of {acknowledged} acknowledged writes are there");
+        if index == 0 && found.unknown > 0 {
+            let (unknown, there) = (found.unknown, found.of_these_there);
+            say!("  ({unknown} writes got no response; {there} took effect: either is right)");
         }
-        if let Some(example) = missing.first() {
-            say!("  LOST: {} writes, for example {example}", missing.len());
+        if let Some(example) = found.lost.first() {
+            say!("  LOST: {} writes, for example {example}", found.lost.len());
         }
-        lost = lost.max(missing.len());
-        digests.push((content.revision, content.digest));
+        lost = lost.max(found.lost.len());
+        digests.push(content.digest);
     }
-    digests.dedup();
-    match digests.as_slice() {
-        [(revision, digest)] => {
-            say!("  equal on all three: digest {digest}, revision {revision}");
-        }
-        _ => {
-            say!("  NOT EQUAL: revisions and digests {digests:?}");
-            return Err(Failure::new(Exit::Lost, "the nodes differ"));
-        }
+    if digests.iter().any(|digest| *digest != digests[0]) {
+        say!("  NOT EQUAL: {}", digests.join("; "));
+        return Err(Failure::new(Exit::Lost, "the nodes differ"));
     }
+    say!("  equal on all three: {}", digests[0]);
     if lost > 0 {
-        return Err(Failure::new(
-            Exit::Lost,
-            format!("{lost} acknowledged writes are lost"),
-        ));
+        let message = format!("{lost} acknowledged writes are lost");
+        return Err(Failure::new(Exit::Lost, message));
     }
     say!("Nothing that was acknowledged is lost.");
     Ok(())
@@ -192,35 +150,4 @@ async fn judge(cluster: &mut Cluster, ledger: &Ledger) -> Result<(), Failure> {
 
 fn seconds(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
-}
-
-/// The directory of the nodes' data. It is removed at the end unless the user keeps it.
-struct Scratch {
-    path: PathBuf,
-    keep: bool,
-}
-
-impl Scratch {
-    fn new(arguments: &Arguments) -> Result<Self, Failure> {
-        let parent = arguments
-            .directory
-            .clone()
-            .unwrap_or_else(std::env::temp_dir);
-        let path = parent.join(format!("quorate-demo-{}", std::process::id()));
-        let what = format!("making the directory {}", path.display());
-        fs::create_dir_all(&path).context(Exit::Failed, what)?;
-        Ok(Self {
-            path,
-            keep: arguments.keep,
-        })
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if !self.keep {
-            // Errors are ignored: the user can remove what is left.
-            let _ = fs::remove_dir_all(&self.path);
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! The leader's findings, for `--endpoints`. The etcd API has no place for them, so they are read
 //! from the data of a node's status page.
 
-use super::Answer;
+use super::Report;
 use crate::client::{Channel, Endpoint};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
@@ -14,15 +14,15 @@ const RESPONSE_LIMIT: Duration = Duration::from_secs(5);
 const MOST_BYTES: usize = 4 << 20;
 
 /// Adds the findings from the first endpoint that reaches a leader. A real etcd has none.
-pub(super) async fn add(answer: &mut Answer, endpoints: &[Endpoint]) {
+pub(super) async fn add(report: &mut Report, endpoints: &[Endpoint]) {
     for endpoint in endpoints {
         if let Ok(Some(findings)) = tokio::time::timeout(RESPONSE_LIMIT, fetch(endpoint)).await {
-            answer.text.extend(findings.iter().filter_map(line));
-            answer.json["findings"] = findings.into();
+            report.text.extend(findings.iter().filter_map(line));
+            report.json["findings"] = findings.into();
             return;
         }
     }
-    answer
+    report
         .text
         .push_str("no findings are known: no endpoint has a status from a leader\n");
 }
@@ -45,7 +45,7 @@ async fn fetch(endpoint: &Endpoint) -> Option<Vec<Value>> {
 /// A finding as the leader prints it, without control characters.
 fn line(finding: &Value) -> Option<String> {
     let subject = finding["member"].as_str().unwrap_or("cluster");
-    let (trouble, advice) = (finding["trouble"].as_str()?, finding["advice"].as_str()?);
-    let line = format!("{subject}: {trouble}. {advice}");
+    let (problem, advice) = (finding["trouble"].as_str()?, finding["advice"].as_str()?);
+    let line = format!("{subject}: {problem}. {advice}");
     Some(line.replace(char::is_control, " ") + "\n")
 }

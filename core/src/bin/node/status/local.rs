@@ -1,6 +1,6 @@
 //! The cluster as its leader sees it, asked through this machine's node.
 
-use super::Answer;
+use super::Report;
 use crate::admin::client::call;
 use crate::exit::{Exit, Failure};
 use crate::kubernetes;
@@ -10,40 +10,40 @@ use std::path::Path;
 use tonic::{Code, Status};
 
 /// With `needs_kubernetes`, a Kubernetes that is not ready on this node is a refusal.
-pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Answer, Failure> {
+pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Report, Failure> {
     let (response, kubernetes) = call(data_dir, async |mut node| {
         let response = node.status(StatusRequest {}).await;
         Ok((response, kubernetes::commands::status(&mut node).await))
     })?;
-    let mut answer = match response {
+    let mut report = match response {
         Ok(reply) => seen(&reply.into_inner()),
         Err(status) if status.code() == Code::Unavailable => unseen(&status),
         Err(status) => return Err(status.into()),
     };
     if let Some(kubernetes) = kubernetes {
-        add_kubernetes(&mut answer, &kubernetes);
-        if needs_kubernetes && !kubernetes.ready && answer.refusal.is_none() {
+        add_kubernetes(&mut report, &kubernetes);
+        if needs_kubernetes && !kubernetes.ready && report.refusal.is_none() {
             let message = "Kubernetes is not ready on this node";
-            answer.refusal = Some(Failure::new(Exit::Unreachable, message));
+            report.refusal = Some(Failure::new(Exit::Unreachable, message));
         }
     }
-    Ok(answer)
+    Ok(report)
 }
 
 /// High availability also needs a second API server.
-fn add_kubernetes(answer: &mut Answer, kubernetes: &KubernetesStatusReply) {
-    answer.text = [answer.text.trim_end(), &kubernetes.text].join("\n");
-    answer.json["kubernetes"] = serde_json::from_str(&kubernetes.json).unwrap_or_default();
-    if kubernetes.api_servers_ready < 2 && answer.json["high_availability"] == true {
-        answer.text = answer
+fn add_kubernetes(report: &mut Report, kubernetes: &KubernetesStatusReply) {
+    report.text = [report.text.trim_end(), &kubernetes.text].join("\n");
+    report.json["kubernetes"] = serde_json::from_str(&kubernetes.json).unwrap_or_default();
+    if kubernetes.api_servers_ready < 2 && report.json["high_availability"] == true {
+        report.text = report
             .text
             .replace("high-availability: yes", "high-availability: no");
-        answer.json["high_availability"] = json!(false);
-        answer.json["availability"] = json!("available");
+        report.json["high_availability"] = json!(false);
+        report.json["availability"] = json!("available");
     }
 }
 
-fn seen(reply: &StatusReply) -> Answer {
+fn seen(reply: &StatusReply) -> Report {
     let json: serde_json::Value = serde_json::from_str(&reply.json).unwrap_or_default();
     let refusal = match reply.availability() {
         AvailabilityCode::ReadOnly if json["alarms"][0].is_object() => Some(Failure::new(
@@ -60,7 +60,7 @@ fn seen(reply: &StatusReply) -> Answer {
             "too few voters answer: nothing can be written",
         )),
     };
-    Answer {
+    Report {
         text: reply.text.clone(),
         json,
         refusal,
@@ -68,9 +68,9 @@ fn seen(reply: &StatusReply) -> Answer {
 }
 
 /// The response when the node runs but no leader can be asked.
-fn unseen(status: &Status) -> Answer {
+fn unseen(status: &Status) -> Report {
     let reason = status.message();
-    Answer {
+    Report {
         text: format!(
             "quorate is running, without a quorum\nhigh-availability: no\n  leader: none\n  {reason}"
         ),

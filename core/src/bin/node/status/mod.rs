@@ -6,19 +6,18 @@
 //!
 //! * `findings`: the leader's findings, read from a node's status page
 //! * `local`: the cluster as its leader sees it, asked through this machine's node
-//! * `login`: the user for `--endpoints`
 //! * `remote`: the cluster as a client sees it
 //! * `view`: the responses of the nodes, and what follows from them
 //! * `yaml`: prints JSON as YAML
 
 mod findings;
 mod local;
-mod login;
 mod remote;
 mod view;
 mod yaml;
 
 use crate::admin::commands::{Target, span};
+use crate::client::Login;
 use crate::exit::Failure;
 use crate::print::{self, say};
 use clap::{Args, ValueEnum};
@@ -32,7 +31,7 @@ Show the members of the cluster, who leads, and how many more may fail.
 that answer and have caught up with the log, never from the configuration. \
 core/docs/status.schema.json describes the fields of the JSON.
 
-The command also finds trouble that does not stop the cluster yet, and says what to do: a lost \
+The command also finds problems that do not stop the cluster yet, and says what to do: a lost \
 member, a slow disk, a long link, a wrong clock, a certificate near its end, no compaction, a \
 database near its quota, two machines, two failure domains.
 
@@ -46,7 +45,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     target: Target,
     /// Ask these nodes instead, at their client addresses, separated by commas. The first one that
-    /// answers names the members.
+    /// responds names the members. While authentication is on, any --user will do.
     #[arg(
         long,
         value_delimiter = ',',
@@ -55,7 +54,7 @@ pub(crate) struct Arguments {
     )]
     endpoints: Vec<String>,
     #[command(flatten)]
-    login: login::Login,
+    login: Login,
     /// Wait until the cluster accepts writes, and until Kubernetes is ready on this node.
     #[arg(long)]
     wait_ready: bool,
@@ -84,7 +83,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         if arguments.endpoints.is_empty() {
             local::ask(&arguments.target.data_dir, arguments.wait_ready)
         } else {
-            remote::ask(&arguments.endpoints, user.as_ref())
+            quorate_cli::block_on(remote::ask(&arguments.endpoints, user.as_ref()))
         }
     };
     let mut response = ask();
@@ -103,14 +102,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The output, and the exit code that goes with it.
-struct Answer {
+struct Report {
     text: String,
     json: serde_json::Value,
     /// Present when the cluster accepts no writes.
     refusal: Option<Failure>,
 }
 
-fn is_ready(response: &Result<Answer, Failure>) -> bool {
+fn is_ready(response: &Result<Report, Failure>) -> bool {
     response
         .as_ref()
         .is_ok_and(|response| response.refusal.is_none())

@@ -2,8 +2,8 @@
 //! status. A node that cannot be reached from here counts as silent.
 
 use super::view::View;
-use super::{Answer, findings, login};
-use crate::client::{Channel, Endpoint};
+use super::{Report, findings};
+use crate::client::{Channel, Endpoint, log_in};
 use crate::exit::{Context, Exit, Failure};
 use http::HeaderValue;
 use quorate::etcd_error::EtcdError;
@@ -16,10 +16,10 @@ use std::time::Duration;
 /// A node that takes longer counts as silent. Connection and call take three round trips.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
 
-pub(super) fn ask(
+pub(super) async fn ask(
     endpoints: &[String],
     user: Option<&AuthenticateRequest>,
-) -> Result<Answer, Failure> {
+) -> Result<Report, Failure> {
     let parsed = endpoints.iter().map(|typed| Endpoint::parse(typed));
     let (endpoints, errors): (Vec<_>, Vec<_>) = parsed.partition(Result::is_ok);
     let errors: Vec<String> = errors.into_iter().filter_map(Result::err).collect();
@@ -27,11 +27,7 @@ pub(super) fn ask(
         return Err(Failure::usage(&errors));
     }
     let endpoints: Vec<Endpoint> = endpoints.into_iter().flatten().collect();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context(Exit::Failed, "starting the runtime")?;
-    let view = runtime.block_on(look(&endpoints, user))?;
+    let view = look(&endpoints, user).await?;
     let refusal = view.survives.is_none().then(|| {
         Failure::new(
             Exit::NotWritable,
@@ -40,13 +36,13 @@ pub(super) fn ask(
     });
     let alarm = || Failure::new(Exit::NotWritable, "an alarm is raised");
     let refusal = refusal.or_else(|| view.has_alarm().then(alarm));
-    let mut answer = Answer {
+    let mut report = Report {
         text: view.table(),
         json: view.json(),
         refusal,
     };
-    runtime.block_on(findings::add(&mut answer, &endpoints));
-    Ok(answer)
+    findings::add(&mut report, &endpoints).await;
+    Ok(report)
 }
 
 async fn look(endpoints: &[Endpoint], user: Option<&AuthenticateRequest>) -> Result<View, Failure> {
@@ -75,7 +71,7 @@ async fn members(
     let what = format!("asking {endpoint} for the members");
     let channel = Channel::connect(endpoint).await?;
     let token = match user {
-        Some(user) => login::token(&channel, user.clone()).await?,
+        Some(user) => log_in(&channel, user.clone()).await?,
         None => None,
     };
     let channel = channel.with_token(token.clone());
