@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::balancer::Servers;
 use super::credential::Credential;
+use super::error::Error::{self, NeedsOperator};
 use super::host::{Host, Request};
 use super::local::Local;
 use super::purpose::Purpose;
@@ -86,8 +87,10 @@ pub(super) struct Findings {
     pub(super) held: Arc<Held>,
     pub(super) servers: Servers,
     pub(super) own_node: OwnNode,
+    /// Why the last round of `provision` has failed.
+    pub(super) setup_error: Option<Error>,
     /// A line for each part that is not well.
-    pub(super) troubles: BTreeMap<&'static str, String>,
+    pub(super) problems: BTreeMap<&'static str, String>,
 }
 
 /// The node, the machine and the findings.
@@ -128,19 +131,28 @@ impl Context {
     }
 
     /// Notes what is wrong with a part, or that nothing is. Returns whether that has changed.
-    pub(super) fn note(&self, part: &'static str, trouble: Option<String>) -> bool {
+    pub(super) fn note(&self, part: &'static str, problem: Option<String>) -> bool {
         let mut findings = self.findings();
-        match trouble {
-            Some(new) => findings.troubles.insert(part, new.clone()) != Some(new),
-            None => findings.troubles.remove(part).is_some(),
+        match problem {
+            Some(new) => findings.problems.insert(part, new.clone()) != Some(new),
+            None => findings.problems.remove(part).is_some(),
         }
     }
 
     /// Notes the outcome of a part's work, and logs an error that is new.
-    pub(super) fn report(&self, part: &'static str, outcome: &Result<(), String>) {
-        let is_new = self.note(part, outcome.clone().err());
+    pub(super) fn report(&self, part: &'static str, outcome: &Result<(), Error>) {
+        let is_new = self.note(part, outcome.as_ref().err().map(Error::to_string));
         if is_new && let Err(error) = outcome {
             tracing::warn!(part, %error, "Kubernetes is not ready");
+        }
+    }
+
+    /// As [`Self::report`], for a part that is starting. A transient error is normal then, and is
+    /// not logged.
+    pub(super) fn report_start(&self, part: &'static str, outcome: &Result<(), Error>) {
+        match outcome {
+            Err(Error::Transient(line)) => _ = self.note(part, Some(format!("starts: {line}"))),
+            _ => self.report(part, outcome),
         }
     }
 
@@ -151,14 +163,14 @@ impl Context {
     }
 
     /// Reads a file of the directory. `None` if it does not exist.
-    pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+    pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let path = self.local.directory.join(name);
         let read = runtime::disk().read(&path);
-        read.map_err(|error| format!("cannot read {}: {error}", path.display()))
+        read.map_err(|error| NeedsOperator(format!("cannot read {}: {error}", path.display())))
     }
 
     /// Replaces a private file of the directory, unless it has this content.
-    pub(super) async fn write(&self, name: &str, content: Vec<u8>) -> Result<(), String> {
+    pub(super) async fn write(&self, name: &str, content: Vec<u8>) -> Result<(), Error> {
         if self
             .read(name)
             .is_ok_and(|old| old.as_ref() == Some(&content))
@@ -173,18 +185,18 @@ impl Context {
             disk.write(&path, &content, Access::Private)
         });
         let written = written.await;
-        written.map_err(|error| format!("cannot write {name}: {error}"))
+        written.map_err(|error| NeedsOperator(format!("cannot write {name}: {error}")))
     }
 
     /// Removes the files of a subdirectory that are not `wanted`. It is given `folder/name`.
-    pub(super) fn prune(&self, folder: &str, wanted: impl Fn(&str) -> bool) -> Result<(), String> {
+    pub(super) fn prune(&self, folder: &str, wanted: impl Fn(&str) -> bool) -> Result<(), Error> {
         let (disk, directory) = (runtime::disk(), &self.local.directory);
         // The subdirectory does not exist before its first file.
         for name in disk.list(&directory.join(folder)).unwrap_or_default() {
             let name = format!("{folder}/{name}");
             if !wanted(&name) {
                 let removed = disk.remove(&directory.join(&name));
-                removed.map_err(|error| format!("cannot remove {name}: {error}"))?;
+                removed.map_err(|error| NeedsOperator(format!("cannot remove {name}: {error}")))?;
             }
         }
         Ok(())

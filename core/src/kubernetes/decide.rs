@@ -117,7 +117,7 @@ fn missing(launch: &Launch, facts: &BTreeSet<Fact>) -> Option<Fact> {
 }
 
 /// What the operator should know about a program. `None` if it is well.
-pub(super) fn trouble(launch: &Launch, seen: &Seen, facts: &BTreeSet<Fact>) -> Option<String> {
+pub(super) fn problem(launch: &Launch, seen: &Seen, facts: &BTreeSet<Fact>) -> Option<String> {
     match (seen.run, missing(launch, facts), &seen.last_end) {
         (None, Some(fact), _) => Some(format!("waits for {fact}")),
         (None, None, Some((_, how))) if seen.ends == 1 => Some(format!("has ended: {how}")),
@@ -167,7 +167,7 @@ mod tests {
             assert_eq!(step(backoff - 1), None);
             assert_eq!(step(backoff), Some(Action::Start));
             assert!(
-                trouble(&launch, &seen, &facts)
+                problem(&launch, &seen, &facts)
                     .unwrap()
                     .contains("status 1")
             );

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::Method;
 
 pub use super::credential::Credential;
+use super::error::Error;
 use crate::runtime::BoxFuture;
 use crate::state::Cidr;
 
@@ -111,7 +112,7 @@ pub struct Network {
 
 /// A change of the machine. Each one may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Chore {
+pub enum MachineChange {
     /// Sets forwarding, the DNS address, the masquerading rule, and exactly these routes.
     SetNetwork(Network),
     /// Checks that containerd responds, and imports the pause image if the machine has it.
@@ -133,6 +134,6 @@ pub trait Host: Send + Sync {
     /// The status code and the body of the response. The caller sets the timeout.
     fn request(&self, request: Request) -> BoxFuture<'_, io::Result<(u16, Vec<u8>)>>;
 
-    /// Performs a chore within a bounded time. The error is a line for the operator.
-    fn perform(&self, chore: Chore) -> BoxFuture<'_, Result<(), String>>;
+    /// Changes the machine within a bounded time.
+    fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>>;
 }

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `host.rs` | [`Host`]: processes, HTTP requests and network settings of a machine |
 //! | `local.rs` | [`Local`]: the settings of one node |
+//! | `error.rs` | [`Error`]: whether a retry helps, or only the operator |
 //! | `context.rs` | what the tasks share |
 //! | `purpose.rs` | who gets which certificate |
 //! | `secrets.rs` | the private keys that control planes share |
@@ -28,6 +29,7 @@ mod context;
 mod control_plane;
 mod credential;
 mod decide;
+mod error;
 pub mod host;
 mod local;
 mod nodes;
@@ -47,6 +49,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+pub use error::Error;
 pub use host::Host;
 pub use local::{Local, Pods};
 pub use plan::{ADMIN_CONFIG, REMOTE_CONFIG};
@@ -110,12 +113,14 @@ impl Kubernetes {
     ///
     /// # Errors
     /// With the last obstacle, after `timeout`.
-    pub async fn wait_for_seat(&self, timeout: Duration) -> Result<(), String> {
+    pub async fn wait_for_seat(&self, timeout: Duration) -> Result<(), Error> {
         let (context, deadline) = (&self.context, runtime::now() + timeout);
         while Seated::of(&context.view(), context.me()).is_none() {
             if runtime::now() >= deadline {
-                let obstacle = context.findings().troubles.get("setup").cloned();
-                return Err(obstacle.unwrap_or_else(|| "the cluster does not respond".to_owned()));
+                let obstacle = context.findings().setup_error.clone();
+                return Err(
+                    obstacle.unwrap_or_else(|| Error::transient("the cluster does not respond"))
+                );
             }
             runtime::sleep(Duration::from_millis(50)).await;
         }

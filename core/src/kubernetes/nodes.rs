@@ -12,6 +12,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
 use super::context::{Context, OwnNode, Seated};
+use super::error::Error;
 use super::host::Request;
 use super::purpose::Purpose;
 use crate::membership::MemberView;
@@ -81,24 +82,29 @@ async fn call<T: DeserializeOwned>(
     purpose: Purpose,
     (method, path): (Method, &str),
     body: String,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, Error> {
     let view = context.view();
-    let me = Seated::of(&view, context.me()).ok_or("this member has no seat")?;
+    let me = Seated::of(&view, context.me())
+        .ok_or_else(|| Error::transient("this member has no seat"))?;
     let server = context.findings().servers.ready();
-    let server = server.ok_or("no API server is ready")?;
+    let server = server.ok_or_else(|| Error::transient("no API server is ready"))?;
     let credential = context.held().credentials.get(&purpose).cloned();
     let request = Request {
-        credential: Some(credential.ok_or("this node has no certificate yet")?),
+        credential: Some(
+            credential.ok_or_else(|| Error::transient("this node has no certificate yet"))?,
+        ),
         method,
         body,
         ..Request::get(server, Some(me.keys.cluster_ca.clone()), path)
     };
     let response = runtime::timeout(TIMEOUT, context.host.request(request)).await;
-    match response.map_err(|error| error.to_string())? {
-        Ok((200..300, body)) => serde_json::from_slice(&body).map_err(|error| error.to_string()),
+    match response.map_err(Error::transient)? {
+        Ok((200..300, body)) => serde_json::from_slice(&body).map_err(Error::transient),
         Ok((404, _)) => Ok(None),
-        Ok((status, _)) => Err(format!("status {status} for {path}")),
-        Err(error) => Err(error.to_string()),
+        // An authorizer or an admission webhook denies the call.
+        Ok((403, _)) => Err(Error::NeedsOperator(format!("status 403 for {path}"))),
+        Ok((status, _)) => Err(Error::Transient(format!("status {status} for {path}"))),
+        Err(error) => Err(Error::transient(error)),
     }
 }
 
@@ -106,7 +112,7 @@ async fn get<T: DeserializeOwned>(
     context: &Context,
     purpose: Purpose,
     path: &str,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, Error> {
     call(context, purpose, (Method::GET, path), String::new()).await
 }
 
@@ -117,11 +123,13 @@ pub(super) async fn run(context: Arc<Context>) {
             let own = own_node(&context).await;
             context.findings().own_node = own;
         }
-        if round == 0
-            && context.node.replica().leads()
-            && let Err(error) = delete_former(&context).await
-        {
-            tracing::debug!(%error, "the Nodes of former members were not looked for");
+        if !context.node.replica().leads() {
+            context.note("nodes", None);
+        } else if round == 0 {
+            match delete_former(&context).await {
+                Err(Error::Transient(error)) => tracing::debug!(%error, "former Nodes may remain"),
+                outcome => context.report("nodes", &outcome),
+            }
         }
         runtime::sleep(INTERVAL).await;
     }
@@ -150,7 +158,7 @@ fn is_former(node: &Metadata, view: &MemberView) -> bool {
     (is_removed || node.labels.member.is_some()) && !is_member && check_name(&node.name).is_ok()
 }
 
-async fn delete_former(context: &Context) -> Result<(), String> {
+async fn delete_former(context: &Context) -> Result<(), Error> {
     // The version 0 lets the API server respond from its cache.
     let listed = get::<List>(context, Purpose::Admin, "/api/v1/nodes?resourceVersion=0").await?;
     let (mut nodes, view) = (listed.map_or_else(Vec::new, |it| it.items), context.view());
@@ -160,9 +168,9 @@ async fn delete_former(context: &Context) -> Result<(), String> {
     }
     // A deposed leader does not know the newest members.
     let read_index = context.node.replica().read_index();
-    let read_index = read_index.ok_or("this node has no log")?;
+    let read_index = read_index.ok_or_else(|| Error::transient("this node has no log"))?;
     if read_index.pass().await.is_err() {
-        return Err("no quorum responds".to_owned());
+        return Err(Error::transient("no quorum responds"));
     }
     let mut outcome = Ok(());
     for Object { metadata, .. } in nodes {
@@ -173,7 +181,7 @@ async fn delete_former(context: &Context) -> Result<(), String> {
     outcome
 }
 
-async fn delete(context: &Context, node: &Metadata) -> Result<(), String> {
+async fn delete(context: &Context, node: &Metadata) -> Result<(), Error> {
     let path = format!("/api/v1/nodes/{}", node.name);
     // A kubelet can give its Node a finalizer. Its pods and their tokens would stay valid then.
     let freed = json!({"metadata": {"uid": node.uid, "finalizers": null}});
@@ -198,7 +206,7 @@ pub(super) async fn drain(context: &Context) -> String {
     }
 }
 
-async fn evict_all(context: &Context) -> Result<(), String> {
+async fn evict_all(context: &Context) -> Result<(), Error> {
     let name = own_name(context);
     let (path, cordon) = (
         format!("/api/v1/nodes/{name}"),

@@ -9,6 +9,7 @@ use tonic::{Code, Status};
 
 use super::context::{Context, Held, Seated};
 use super::credential::Credential;
+use super::error::Error::{self, NeedsOperator, Transient};
 use super::purpose::Purpose;
 use super::secrets::Secrets;
 use crate::ids::NodeId;
@@ -24,7 +25,7 @@ use crate::state::kubernetes::grant;
 use crate::tls::ApiKey;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A failure this soon after the start is normal, because the store has no leader yet.
+/// A transient error this soon after the start is normal, because the store has no leader yet.
 const SETTLING: Duration = Duration::from_secs(3);
 /// The secrets that the state names.
 const SECRETS: &str = "pki/secrets";
@@ -44,8 +45,9 @@ pub(super) async fn run(context: Arc<Context>) {
     loop {
         let before = context.view();
         let outcome = provide(&context).await;
-        if outcome.is_err() && runtime::now() - began < SETTLING {
-            context.note("setup", Some("starts".to_owned()));
+        context.findings().setup_error = outcome.clone().err();
+        if runtime::now() - began < SETTLING {
+            context.report_start("setup", &outcome);
         } else {
             context.report("setup", &outcome);
         }
@@ -56,18 +58,18 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-async fn provide(context: &Context) -> Result<(), String> {
+async fn provide(context: &Context) -> Result<(), Error> {
     let view = context.view();
     let row = view.members.get(&context.me());
-    let row = row.ok_or("this node is not in the member table")?;
+    let row = row.ok_or_else(|| Error::transient("this node is not in the member table"))?;
     let Some(kubernetes) = &view.kubernetes else {
         let settings = context.local.enable.clone();
-        let settings = settings.ok_or("the cluster has no Kubernetes")?;
+        let settings = settings.ok_or_else(|| Error::transient("the cluster has no Kubernetes"))?;
         return propose(context, Change::Enable(settings)).await;
     };
     let asked = context.local.seat(row);
     if !has_seat(&view, asked) {
-        grant(kubernetes, row, asked)?;
+        grant(kubernetes, row, asked).map_err(NeedsOperator)?;
         return enroll(context, &view, asked).await;
     }
     if row.spare_only {
@@ -79,7 +81,8 @@ async fn provide(context: &Context) -> Result<(), String> {
         };
         obtain_secrets(context, &view, keys).await?;
     }
-    let me = Seated::of(&view, context.me()).ok_or("no control plane has created the keys yet")?;
+    let me = Seated::of(&view, context.me())
+        .ok_or_else(|| Error::transient("no control plane has created the keys yet"))?;
     obtain_credentials(context, &me).await
 }
 
@@ -90,16 +93,17 @@ pub(super) fn has_seat(view: &MemberView, asked: Seat) -> bool {
 }
 
 /// Proposes a change, and updates the member view.
-pub(super) async fn propose(context: &Context, change: Change) -> Result<(), String> {
+pub(super) async fn propose(context: &Context, change: Change) -> Result<(), Error> {
     let change = Some(change);
     let command = Body::KubernetesChange(KubernetesChange { change });
     match context.node.replica().command(command).await {
-        Ok(Response::Rejected(rejection)) => Err(rejection.to_string()),
+        // Another change came first. The next round begins from the new state.
+        Ok(Response::Rejected(rejection)) => Err(Error::transient(rejection)),
         Ok(_) => {
             drop(context.node.newest_view());
             Ok(())
         }
-        Err(error) => Err(format!("the store takes no change: {error}")),
+        Err(error) => Err(Transient(format!("the store takes no change: {error}"))),
     }
 }
 
@@ -117,11 +121,11 @@ fn in_time<T>(context: &Context, message: T) -> tonic::Request<T> {
     with_timeout(message, context.node.replica().timing().request_timeout())
 }
 
-fn refusal(view: &MemberView, node: NodeId, status: &Status) -> String {
-    format!("{}: {}", view.name(node), status.message())
+fn refusal(view: &MemberView, node: NodeId, status: Status) -> Error {
+    Error::from(status).reworded(|line| format!("{}: {line}", view.name(node)))
 }
 
-async fn enroll(context: &Context, view: &MemberView, seat: Seat) -> Result<(), String> {
+async fn enroll(context: &Context, view: &MemberView, seat: Seat) -> Result<(), Error> {
     if context.node.holds_log() {
         return propose(context, Change::Seat(seat)).await;
     }
@@ -130,20 +134,20 @@ async fn enroll(context: &Context, view: &MemberView, seat: Seat) -> Result<(), 
         let mut client = context.node.replica().peers().membership(node);
         match client.enroll(in_time(context, seat)).await {
             Ok(_) => return Ok(()),
-            Err(status) => error = error.or(Some(refusal(view, node, &status))),
+            Err(status) => error = error.or(Some(refusal(view, node, status))),
         }
     }
-    Err(error.unwrap_or_else(|| "no member holds data".to_owned()))
+    Err(error.unwrap_or_else(|| Error::transient("no member holds data")))
 }
 
-fn load(context: &Context, file: &str) -> Result<Option<Secrets>, String> {
+fn load(context: &Context, file: &str) -> Result<Option<Secrets>, Error> {
     let message = context.read(file)?;
     let message = message.and_then(|bytes| KubernetesSecrets::decode(&bytes[..]).ok());
     Ok(message.and_then(Secrets::open))
 }
 
 /// The secrets of `keys`, if one of this node's files has them.
-pub(super) fn stored(context: &Context, keys: &KubernetesKeys) -> Result<Option<Secrets>, String> {
+pub(super) fn stored(context: &Context, keys: &KubernetesKeys) -> Result<Option<Secrets>, Error> {
     // In this order, because the proposed file is replaced only after its secrets were copied.
     for file in [proposed(context).as_str(), SECRETS] {
         if let Some(secrets) = load(context, file)?.filter(|secrets| secrets.are(keys)) {
@@ -154,9 +158,11 @@ pub(super) fn stored(context: &Context, keys: &KubernetesKeys) -> Result<Option<
 }
 
 /// Proposes new keys as this generation. The state takes the first proposal of each generation.
-pub(super) async fn replace_keys(context: &Context, generation: u64) -> Result<(), String> {
+pub(super) async fn replace_keys(context: &Context, generation: u64) -> Result<(), Error> {
     if !context.node.holds_log() {
-        return Err("a spare cannot create the keys: a member with data has to".to_owned());
+        // The spare may be promoted, or another member may create the keys.
+        let line = "a spare cannot create the keys: a member with data has to";
+        return Err(Error::transient(line));
     }
     let _alone = context.proposing.lock().await;
     let view = context.node.newest_view();
@@ -171,7 +177,7 @@ pub(super) async fn replace_keys(context: &Context, generation: u64) -> Result<(
                 let file = used.to_message().encode_to_vec();
                 context.write(SECRETS, file).await?;
             }
-            Secrets::create(generation, runtime::wall()).map_err(|error| error.to_string())?
+            Secrets::create(generation, runtime::wall())?
         }
     };
     let file = secrets.to_message().encode_to_vec();
@@ -183,7 +189,7 @@ async fn obtain_secrets(
     context: &Context,
     view: &MemberView,
     keys: &KubernetesKeys,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let held = context.held();
     if held.secrets.as_ref().is_some_and(|held| held.are(keys)) {
         return Ok(());
@@ -195,7 +201,7 @@ async fn obtain_secrets(
             None => {
                 replace_keys(context, keys.generation + 1).await?;
                 tracing::warn!("no member had the keys of Kubernetes: restart all pods");
-                return Err("the keys were lost and are replaced".to_owned());
+                return Err(Error::transient("the keys were lost and are replaced"));
             }
         },
     };
@@ -213,7 +219,7 @@ async fn fetch(
     context: &Context,
     view: &MemberView,
     keys: &KubernetesKeys,
-) -> Result<Option<Secrets>, String> {
+) -> Result<Option<Secrets>, Error> {
     let mut error = None;
     for node in control_planes(context, view) {
         let mut client = context.node.replica().peers().membership(node);
@@ -222,22 +228,22 @@ async fn fetch(
         match client.share_secrets(request).await {
             Ok(reply) => match Secrets::open(reply.into_inner()) {
                 Some(secrets) if secrets.are(keys) => return Ok(Some(secrets)),
-                _ => error = Some(format!("{} sent other keys", view.name(node))),
+                _ => error = Some(Transient(format!("{} sent other keys", view.name(node)))),
             },
             Err(status) if status.code() == Code::NotFound => {}
-            Err(status) => error = Some(refusal(view, node, &status)),
+            Err(status) => error = Some(refusal(view, node, status)),
         }
     }
     error.map_or(Ok(None), |error| {
-        Err(format!(
+        Err(Transient(format!(
             "no member has handed over the keys ({error}): start that member, or remove it"
-        ))
+        )))
     })
 }
 
 /// Renews each certificate that is missing, due, or of another subject or CA. A failed renewal
 /// keeps a certificate that still fits.
-async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), String> {
+async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), Error> {
     let (before, now) = (context.held(), runtime::wall());
     let mut after = Held::clone(&before);
     let (mut outcome, mut has_changed) = (Ok(()), false);
@@ -257,12 +263,15 @@ async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), St
         if outcome.is_err() || known.is_some_and(|it| it.is_current(&subject, authority, now)) {
             continue;
         }
+        let name = purpose.name();
         match renew(context, me, purpose, before.secrets.as_deref()).await {
             Ok(new) => {
                 after.credentials.insert(purpose, new);
                 has_changed = true;
             }
-            Err(error) => outcome = Err(format!("no certificate {}: {error}", purpose.name())),
+            Err(error) => {
+                outcome = Err(error.reworded(|line| format!("no certificate {name}: {line}")));
+            }
         }
     }
     if has_changed {
@@ -282,23 +291,22 @@ async fn renew(
     me: &Seated<'_>,
     purpose: Purpose,
     secrets: Option<&Secrets>,
-) -> Result<Credential, String> {
-    let key = ApiKey::generate().map_err(|error| error.to_string())?;
+) -> Result<Credential, Error> {
+    let key = ApiKey::generate()?;
     let certificate = match secrets {
-        Some(secrets) => {
-            let issued = secrets.certify(me, purpose, &key.spki(), runtime::wall());
-            issued.map_err(|error| error.to_string())?
-        }
+        Some(secrets) => secrets.certify(me, purpose, &key.spki(), runtime::wall())?,
         None => ask_certificate(context, me.view, purpose, &key)
             .await?
             .into(),
     };
     let credential = Credential::new(key, certificate, purpose.authority(me.keys));
     let credential = credential.filter(|new| Some(&new.subject) == purpose.subject(me).as_ref());
-    let credential = credential.ok_or("the signer has another member view")?;
+    let credential =
+        credential.ok_or_else(|| Error::transient("the signer has another member view"))?;
     // Otherwise each round would renew it and restart its program.
     if credential.validity.needs_renewal(runtime::wall()) {
-        return Err("the clocks of this machine and of the signer differ".to_owned());
+        let line = "the clocks of this machine and of the signer differ";
+        return Err(NeedsOperator(line.to_owned()));
     }
     let file = credential.certificate_pem() + &credential.key_pem();
     context.write(&purpose.file(), file.into_bytes()).await?;
@@ -310,7 +318,7 @@ async fn ask_certificate(
     view: &MemberView,
     purpose: Purpose,
     key: &ApiKey,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, Error> {
     let request = CertifyRequest {
         purpose: purpose.name().to_owned(),
         public_key: key.spki().into(),
@@ -320,8 +328,8 @@ async fn ask_certificate(
         let mut client = context.node.replica().peers().membership(node);
         match client.certify(in_time(context, request.clone())).await {
             Ok(reply) => return Ok(reply.into_inner().certificate.to_vec()),
-            Err(status) => error = error.or(Some(refusal(view, node, &status))),
+            Err(status) => error = error.or(Some(refusal(view, node, status))),
         }
     }
-    Err(error.unwrap_or_else(|| "the cluster has no control plane".to_owned()))
+    Err(error.unwrap_or_else(|| Error::transient("the cluster has no control plane")))
 }

@@ -89,8 +89,7 @@ impl KubernetesService {
         if row.spare_only && !self.may_change_seat(from) {
             return Err(Status::resource_exhausted("the seat changes too often"));
         }
-        let proposed = provision::propose(&self.context, Change::Seat(seat)).await;
-        proposed.map_err(Status::unavailable)?;
+        provision::propose(&self.context, Change::Seat(seat)).await?;
         Ok(Enrolled {})
     }
 
@@ -142,7 +141,7 @@ impl KubernetesService {
             return Ok(secrets.to_message());
         }
         // The caller replaces the keys if all members lack them, so the disk decides.
-        let stored = provision::stored(&self.context, keys).map_err(Status::unavailable)?;
+        let stored = provision::stored(&self.context, keys)?;
         let stored = stored.ok_or_else(|| Status::not_found("the keys are not here"))?;
         Ok(stored.to_message())
     }
@@ -184,8 +183,7 @@ impl KubernetesService {
                 "a removed voter has the signing key, and could ask for the new keys with it: run `quorate rotate-ca --now` first",
             ));
         }
-        let replaced = provision::replace_keys(&self.context, keys.generation + 1).await;
-        replaced.map_err(Status::failed_precondition)?;
+        provision::replace_keys(&self.context, keys.generation + 1).await?;
         Ok(Done {
             text: "Kubernetes has new keys, and each member restarts its programs. Two things are left to do:\n\
                    * restart each pod that uses the API, because its token and its ca.crt are void\n\

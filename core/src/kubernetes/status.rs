@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::context::{Context, OwnNode};
+use super::error::Error;
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::KubernetesStatusReply;
@@ -17,18 +18,18 @@ use crate::runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const LARGEST_REPLY: usize = 64 << 10;
-const MOST_TROUBLES: usize = 12;
+const MOST_PROBLEMS: usize = 12;
 const LONGEST_LINE: usize = 500;
 
 /// The state of this node's programs.
 pub(super) fn own(context: &Context) -> ProgramsReply {
     let findings = context.findings();
-    let troubles = findings.troubles.iter();
+    let problems = findings.problems.iter();
     ProgramsReply {
         version: context.local.version.clone(),
         api_ready: findings.servers.is_own_ready(),
         node_ready: findings.own_node == OwnNode::Ready,
-        troubles: troubles.map(|(part, it)| format!("{part}: {it}")).collect(),
+        troubles: problems.map(|(part, it)| format!("{part}: {it}")).collect(),
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) async fn gather(context: &Context) -> KubernetesStatusReply {
     )
 }
 
-async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, String> {
+async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, Error> {
     if node == context.me() {
         return Ok(own(context));
     }
@@ -57,8 +58,8 @@ async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, String> {
     let call = client.programs(with_timeout(ProgramsRequest {}, TIMEOUT));
     match runtime::timeout(TIMEOUT, call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
-        Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(elapsed) => Err(elapsed.to_string()),
+        Ok(Err(status)) => Err(status.into()),
+        Err(elapsed) => Err(Error::transient(elapsed)),
     }
 }
 
@@ -71,10 +72,10 @@ fn printable(text: &str, longest: usize) -> String {
 pub(super) fn summarize(
     view: &MemberView,
     me: NodeId,
-    replies: &BTreeMap<NodeId, Result<ProgramsReply, String>>,
+    replies: &BTreeMap<NodeId, Result<ProgramsReply, Error>>,
 ) -> KubernetesStatusReply {
     let kubernetes = view.kubernetes.clone().unwrap_or_default();
-    let (mut versions, mut troubles) = (BTreeSet::new(), Vec::new());
+    let (mut versions, mut problems) = (BTreeSet::new(), Vec::new());
     let (mut servers, mut servers_ready, mut nodes, mut nodes_ready) = (0_u32, 0, 0_u32, 0);
     let mut is_own_ready = false;
     for (node, row) in &view.members {
@@ -83,7 +84,7 @@ pub(super) fn summarize(
         servers += u32::from(!row.spare_only);
         nodes += u32::from(has_pods);
         let mut note = |line: &str| {
-            troubles.push(format!("{}: {}", row.name, printable(line, LONGEST_LINE)));
+            problems.push(format!("{}: {}", row.name, printable(line, LONGEST_LINE)));
         };
         match replies.get(node) {
             Some(Ok(reply)) => {
@@ -94,7 +95,7 @@ pub(super) fn summarize(
                     && (row.spare_only || reply.api_ready)
                     && (reply.node_ready || !has_pods);
                 versions.insert(printable(&reply.version, 32));
-                for line in reply.troubles.iter().take(MOST_TROUBLES) {
+                for line in reply.troubles.iter().take(MOST_PROBLEMS) {
                     note(line);
                 }
             }
@@ -108,7 +109,7 @@ pub(super) fn summarize(
         "kubernetes: {}, {servers_ready} of {servers} API servers ready, {nodes_ready} of {nodes} nodes ready",
         versions.join(" and ")
     )];
-    lines.extend(troubles.iter().cloned());
+    lines.extend(problems.iter().cloned());
     if keys_exposed {
         let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-ca --now` and then `quorate rotate-kubernetes-keys`";
         lines.push(advice.to_owned());
@@ -119,7 +120,7 @@ pub(super) fn summarize(
         "api_servers_ready": servers_ready,
         "nodes": nodes,
         "nodes_ready": nodes_ready,
-        "troubles": troubles,
+        "troubles": problems,
         "keys_exposed": keys_exposed,
     });
     KubernetesStatusReply {

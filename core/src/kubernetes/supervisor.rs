@@ -1,7 +1,15 @@
-//! Carries out the plan: writes its files, performs its chores, and starts and stops its programs.
+//! Carries out the plan: writes its files, changes the machine, and starts and stops its programs.
 //!
 //! Without a complete plan the last one stays in force. So programs keep running while a
 //! certificate or a seat cannot be obtained, unless the cluster's keys were replaced.
+//!
+//! The supervisor asserts these rules. They depend only on its own decisions, so no response and no
+//! behaviour of a program can break one.
+//!
+//! * A program has at most one process, and the supervisor has a record of each process.
+//! * A program starts only when its conditions hold, and gets SIGKILL only after SIGTERM.
+//! * The plan in force runs only containerd with replaced keys.
+//! * Keys are removed only when no program is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,8 +19,9 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::context::{Context, Held, OwnNode, Seated};
-use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, trouble};
-use super::host::{Chore, Network, Process, Program};
+use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, problem};
+use super::error::Error;
+use super::host::{MachineChange, Network, Process, Program};
 use super::plan::{FOLDERS, Plan};
 use super::provision::has_seat;
 use crate::membership::MemberView;
@@ -67,7 +76,7 @@ impl Supervisor {
             self.context.report("files", &planned);
             self.collect_ends();
             self.probe().await;
-            self.perform_chores().await;
+            self.change_machine().await;
             self.step();
             if let Ok(ending) = runtime::timeout(INTERVAL, &mut end).await {
                 break ending.unwrap_or(Ending::Stopped);
@@ -76,7 +85,7 @@ impl Supervisor {
         self.finish(ending).await;
     }
 
-    async fn update_plan(&mut self) -> Result<(), String> {
+    async fn update_plan(&mut self) -> Result<(), Error> {
         let context = Arc::clone(&self.context);
         let (view, held) = (context.view(), context.held());
         if let Some((old_view, old_held)) = &self.planned
@@ -89,6 +98,13 @@ impl Supervisor {
         }
         if let Some(keys) = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref()) {
             self.plan = Arc::new(self.plan.fallback(keys.generation));
+            let uses_keys = self
+                .plan
+                .launches
+                .keys()
+                .any(|it| *it != Program::Containerd);
+            let is_current = self.plan.generation == keys.generation;
+            assert!(is_current || !uses_keys, "a program keeps replaced keys");
         }
         // An earlier seat may have been granted for other versions.
         let me = Seated::of(&view, context.me());
@@ -153,7 +169,7 @@ impl Supervisor {
         }
     }
 
-    async fn perform_chores(&mut self) {
+    async fn change_machine(&mut self) {
         let (context, now) = (Arc::clone(&self.context), runtime::now());
         let is_set = |wanted: &Network| {
             let last = self.network.as_ref();
@@ -163,15 +179,15 @@ impl Supervisor {
         if let Some(wanted) = wanted {
             let outcome = context
                 .host
-                .perform(Chore::SetNetwork(wanted.clone()))
+                .perform(MachineChange::SetNetwork(wanted.clone()))
                 .await;
             context.report("network", &outcome);
             self.network = Some((now, wanted));
         }
         if !self.has_runtime && self.processes.contains_key(&Program::Containerd) {
-            let outcome = context.host.perform(Chore::PrepareRuntime).await;
+            let outcome = context.host.perform(MachineChange::PrepareRuntime).await;
             self.has_runtime = outcome.is_ok();
-            context.note("runtime", outcome.err());
+            context.report_start("runtime", &outcome);
         }
     }
 
@@ -207,8 +223,16 @@ impl Supervisor {
                 run.outdated.get_or_insert(now);
             }
             let process = self.processes.get_mut(&program);
+            assert_eq!(
+                process.is_some(),
+                seen.run.is_some(),
+                "records of {program} differ"
+            );
             match (decide(wanted, seen, &facts, now), wanted, process) {
-                (Some(Action::Start), Some(launch), _) => {
+                (Some(Action::Start), Some(launch), process) => {
+                    assert!(process.is_none(), "{program} would run twice");
+                    let is_allowed = launch.needs.iter().all(|fact| facts.contains(fact));
+                    assert!(is_allowed, "{program} starts before its conditions hold");
                     match self.context.host.start(program, &launch.arguments) {
                         Ok(process) => {
                             tracing::info!(%program, "started");
@@ -232,11 +256,15 @@ impl Supervisor {
                         run.terminated = Some(now);
                     }
                 }
-                (Some(Action::Kill), _, Some(process)) => process.kill(),
+                (Some(Action::Kill), _, Some(process)) => {
+                    let was_asked = seen.run.is_some_and(|run| run.terminated.is_some());
+                    assert!(was_asked, "{program} gets SIGKILL before SIGTERM");
+                    process.kill();
+                }
                 _ => {}
             }
-            let trouble = wanted.and_then(|launch| trouble(launch, seen, &facts));
-            self.context.note(program.name(), trouble);
+            let problem = wanted.and_then(|launch| problem(launch, seen, &facts));
+            self.context.note(program.name(), problem);
         }
     }
 
@@ -246,13 +274,20 @@ impl Supervisor {
         if removes_pods {
             // The kubelet would start the pods again.
             self.stop(|program| program != Program::Containerd).await;
-            context.report("runtime", &context.host.perform(Chore::RemovePods).await);
+            context.report(
+                "runtime",
+                &context.host.perform(MachineChange::RemovePods).await,
+            );
         }
         self.stop(|_| true).await;
         if removes_pods {
-            context.report("network", &context.host.perform(Chore::RemoveNetwork).await);
+            context.report(
+                "network",
+                &context.host.perform(MachineChange::RemoveNetwork).await,
+            );
         }
         if ending == Ending::Removed {
+            assert!(self.processes.is_empty(), "a program outlives its keys");
             for folder in FOLDERS.into_iter().chain(["pki"]) {
                 context.report("files", &context.prune(folder, |_| false));
             }

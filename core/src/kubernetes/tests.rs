@@ -11,7 +11,7 @@ use super::host::Program;
 use super::plan::Plan;
 use super::purpose::{Purpose, member_group};
 use super::secrets::Secrets;
-use super::{Local, Pods, status};
+use super::{Error, Local, Pods, status};
 use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::membership::MemberView;
 use crate::proto::join::ProgramsReply;
@@ -220,7 +220,10 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
         node_ready: true,
         troubles: vec!["a\u{1b}\nb".to_owned()],
     };
-    let replies = BTreeMap::from([(CONTROL_PLANE, Err("gone".to_owned())), (WORKER, Ok(lie))]);
+    let replies = BTreeMap::from([
+        (CONTROL_PLANE, Err(Error::transient("gone"))),
+        (WORKER, Ok(lie)),
+    ]);
     let summary = status::summarize(&view, WORKER, &replies);
     assert!(!summary.ready);
     assert_eq!(

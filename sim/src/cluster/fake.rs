@@ -19,7 +19,8 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate::kubernetes::host::{Chore, Credential, Host, Process, Program, Request};
+use quorate::kubernetes::Error;
+use quorate::kubernetes::host::{Credential, Host, MachineChange, Process, Program, Request};
 use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
@@ -201,8 +202,8 @@ impl Host for Machine {
         })
     }
 
-    fn perform(&self, chore: Chore) -> BoxFuture<'_, Result<(), String>> {
-        if let Chore::SetNetwork(network) = chore {
+    fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
+        if let MachineChange::SetNetwork(network) = change {
             let others = network.routes.iter().map(|(subnet, _)| *subnet);
             let subnets: Vec<_> = others.chain(network.own).collect();
             let distinct: BTreeSet<_> = subnets.iter().collect();

@@ -139,7 +139,7 @@ fn create_directory(arguments: &Arguments) -> Result<PathBuf, Failure> {
     let mut builder = DirBuilder::new();
     let created = builder.recursive(true).mode(mode).create(&directory);
     created.context(Exit::Failed, directory.display())?;
-    trust::check(&directory).map_err(|error| Failure::new(Exit::Usage, error))?;
+    trust::check(&directory)?;
     Ok(directory)
 }
 
@@ -284,24 +284,25 @@ fn sha256(path: &Path) -> io::Result<String> {
 
 /// Runs a tool, and copies at most `limit` bytes of its standard output. An error has what the tool
 /// says.
-fn copy_output(command: &mut Command, limit: u64, sink: &mut impl io::Write) -> Result<(), String> {
+fn copy_output(command: &mut Command, limit: u64, sink: &mut impl io::Write) -> io::Result<()> {
     let tool = command.get_program().to_string_lossy().into_owned();
     command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let child = command.spawn();
-    let mut child =
-        child.map_err(|error| format!("cannot run {tool} (package {tool}): {error}"))?;
+    let missing = |error| io::Error::other(format!("cannot run {tool} (package {tool}): {error}"));
+    let mut child = command.spawn().map_err(missing)?;
     let output = child.stdout.take().expect("the output is piped");
     // The tool ends when its pipe is closed.
     let copied = io::copy(&mut output.take(limit + 1), sink);
-    let done = child
-        .wait_with_output()
-        .map_err(|error| error.to_string())?;
-    match copied.map_err(|error| error.to_string())? {
-        length if length > limit => Err(format!("it has more than {limit} bytes")),
+    let done = child.wait_with_output()?;
+    match copied? {
+        length if length > limit => {
+            Err(io::Error::other(format!("it has more than {limit} bytes")))
+        }
         _ if done.status.success() => Ok(()),
-        _ => Err(String::from_utf8_lossy(&done.stderr).trim().to_owned()),
+        _ => Err(io::Error::other(
+            String::from_utf8_lossy(&done.stderr).trim(),
+        )),
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate recover`: continues with one survivor of a lost quorum.
 
 use crate::admin::commands::{Target, span};
-use crate::exit::{Context, Exit, Failure};
+use crate::exit::{Exit, Failure};
 use crate::print::say;
 use clap::Args;
 use quorate::ids::Revision;
@@ -72,11 +72,7 @@ struct Other {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let data_dir = &arguments.target.data_dir;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context(Exit::Failed, "starting the runtime")?;
-    runtime.block_on(async {
+    quorate_cli::block_on(async {
         let directory = Directory::new(runtime::disk(), data_dir.clone());
         let stopped = StoppedNode::examine(directory, arguments.name.as_deref());
         let mut stopped = stopped.map_err(refusal)?;
@@ -84,33 +80,49 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         show(stopped.survivor(), &heard, &arguments.other, data_dir);
         let now = stopped.check_clock().map_err(refusal)?;
         let others = arguments.other.iter();
-        let others: Vec<_> = others.map(|other| (other.name.clone(), other.extent)).collect();
+        let others: Vec<_> = others
+            .map(|other| (other.name.clone(), other.extent))
+            .collect();
         judge(stopped.survivor(), &heard, &others, &arguments.lost).map_err(refusal)?;
         stopped.check_room().map_err(refusal)?;
         let chosen = arguments.revision.map(Revision);
         stopped.check_revision(chosen).map_err(refusal)?;
         if !arguments.yes {
             say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
-            say!("Nothing was changed. To recover with this copy, run the same command with --yes.");
+            say!(
+                "Nothing was changed. To recover with this copy, run the same command with --yes."
+            );
             return Ok(());
         }
         let recovered = stopped.recover(chosen).map_err(refusal)?;
         let kept = before_recovery(data_dir, recovered.epoch);
-        say!("\nThe old files are in {}. They hold all old data: delete them when the cluster works again.", kept.display());
+        say!(
+            "\nThe old files are in {}. They hold all old data: delete them when the cluster works again.",
+            kept.display()
+        );
         say!(
             "This node is the only member of epoch {}; the revision is {}.",
-            recovered.epoch, recovered.revision
+            recovered.epoch,
+            recovered.revision
         );
         if recovered.repaired {
-            say!("state.db had damaged pages and was written anew. A damaged value is reported when it is read. A damaged name of a key is not, so compare the keys with a backup.");
+            say!(
+                "state.db had damaged pages and was written anew. A damaged value is reported when it is read. A damaged name of a key is not, so compare the keys with a backup."
+            );
         }
         if recovered.new_authority {
-            say!("The signing key was not here, so the cluster has a new certificate authority. Clients need new files from `quorate client-cert`.");
+            say!(
+                "The signing key was not here, so the cluster has a new certificate authority. Clients need new files from `quorate client-cert`."
+            );
         }
         if recovered.line.kubernetes.is_some() {
-            say!("Kubernetes comes back with this node, and deletes the Nodes of the other members until they have joined again. If their disks are not safe, run `quorate rotate-kubernetes-keys`.");
+            say!(
+                "Kubernetes comes back with this node, and deletes the Nodes of the other members until they have joined again. If their disks are not safe, run `quorate rotate-kubernetes-keys`."
+            );
         }
-        say!("Start it with `quorate start --existing`. Then, on each of the others, move the data directory aside and run:\n");
+        say!(
+            "Start it with `quorate start --existing`. Then, on each of the others, move the data directory aside and run:\n"
+        );
         say!("quorate join {}", recovered.line.encode());
         say!("\nThe line is good until {}.", recovered.expires);
         Ok(())

@@ -318,7 +318,11 @@ where
             vacated.context(Exit::DataDirectory, "marking the directory as left")?;
         }
         tracing::info!("stopped");
-        seated.map_err(|why| Failure::new(Exit::Failed, format!("Kubernetes is not set up: {why}")))?;
+        let exit = match seated {
+            Err(quorate::kubernetes::Error::Transient(_)) => Exit::Unreachable,
+            _ => Exit::Failed,
+        };
+        seated.context(exit, "Kubernetes is not set up")?;
         failed.map_or(Ok(()), |error| Err(refusal(&error)))
     });
     runtime.shutdown_timeout(LAST_JOBS);

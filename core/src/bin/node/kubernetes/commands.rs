@@ -66,11 +66,10 @@ pub(crate) fn kubectl(arguments: &KubectlArguments) -> Result<(), Failure> {
     let directory = arguments.target.data_dir.join(KUBERNETES);
     let config = directory.join(ADMIN_CONFIG);
     read_config(&config)?;
-    let refusal = |error: String| Failure::new(Exit::Usage, error);
-    if !trust::check(&config).map_err(refusal)? {
-        return Err(refusal(format!("{} has disappeared", config.display())));
+    if !trust::check(&config)? {
+        return Err("the file has disappeared").context(Exit::Usage, config.display());
     }
-    let programs = Programs::new(None, &directory).map_err(refusal)?;
+    let programs = Programs::new(None, &directory)?;
     let linked = Some(directory.join(KUBECTL_LINK)).filter(|link| link.is_file());
     let kubectl = linked.or_else(|| programs.search("kubectl"));
     let kubectl = kubectl.ok_or_else(|| Failure::new(Exit::Failed, "kubectl is not in PATH"))?;

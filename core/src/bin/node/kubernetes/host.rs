@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::kubernetes::host::{Chore, Host, Process, Program, Request};
+use quorate::kubernetes::Error;
+use quorate::kubernetes::host::{Host, MachineChange, Process, Program, Request};
 use quorate::runtime::BoxFuture;
 
 use super::process::Child;
 use super::programs::Programs;
-use super::{chores, http};
+use super::{changes, http};
 
-const CHORE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs real programs.
 pub(super) struct RealHost {
@@ -38,13 +39,14 @@ impl Host for RealHost {
         Box::pin(http::send(request))
     }
 
-    fn perform(&self, chore: Chore) -> BoxFuture<'_, Result<(), String>> {
+    fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
         let programs = Arc::clone(&self.programs);
         Box::pin(async move {
-            let job = tokio::task::spawn_blocking(move || chores::perform(&programs, &chore));
-            let done = tokio::time::timeout(CHORE_TIMEOUT, job).await;
-            let done = done.map_err(|_| "a command has not ended within a minute")?;
-            done.map_err(|error| error.to_string())?
+            let job = tokio::task::spawn_blocking(move || changes::perform(&programs, &change));
+            let done = tokio::time::timeout(CHANGE_TIMEOUT, job).await;
+            let late = |_| Error::Transient("a command has not ended within a minute".to_owned());
+            let done = done.map_err(late)?;
+            done.map_err(|error| Error::NeedsOperator(error.to_string()))?
         })
     }
 }

@@ -4,10 +4,10 @@
 //! * `programs`: finds the programs, and reads their versions
 //! * `machine`: facts about the machine
 //! * `trust`: the directories from which root may run programs
-//! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `chores`
+//! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `changes`
 //! * `commands`: `kubectl`, `kubeconfig` and `rotate-kubernetes-keys`
 
-mod chores;
+mod changes;
 pub(crate) mod commands;
 mod host;
 mod http;
@@ -105,7 +105,7 @@ impl Listening {
     pub(crate) fn start(self, node: Arc<NodeHandle>) -> Result<Kubernetes, Failure> {
         let Checked { local, programs } = self.checked;
         // Another user may have created the data directory since the first check.
-        trust::check(&local.directory).map_err(|error| Failure::new(Exit::Usage, error))?;
+        trust::check(&local.directory)?;
         if let Err(error) = programs.remember(&local.directory) {
             tracing::warn!(%error, "the next start needs --kubernetes-dir again");
         }

@@ -127,7 +127,7 @@ pub(crate) fn configure(
     let config = Config::check(settings.clone())?;
     let programs = Programs::new(settings.kubernetes_dir.as_deref(), &directory);
     let mut preflight = Preflight {
-        programs: programs.map_err(|error| Failure::new(Exit::Usage, error))?,
+        programs: programs?,
         settings,
         known,
         errors: Vec::new(),
@@ -293,7 +293,7 @@ impl Preflight {
 
     fn version(&mut self, names: &[&str]) -> Option<(String, u32)> {
         self.programs.version(names).unwrap_or_else(|error| {
-            self.errors.push(error);
+            self.errors.push(error.to_string());
             None
         })
     }

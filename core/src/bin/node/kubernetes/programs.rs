@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::trust;
+use crate::exit::{Context, Exit, Failure};
 
 /// A package, and the programs that it has.
 type Package = (&'static str, &'static [&'static str]);
@@ -63,7 +64,7 @@ impl Programs {
     ///
     /// # Errors
     /// When root would run programs from a folder that another user can change.
-    pub(super) fn new(chosen: Option<&Path>, directory: &Path) -> Result<Self, String> {
+    pub(super) fn new(chosen: Option<&Path>, directory: &Path) -> Result<Self, Failure> {
         trust::check(directory)?;
         let chosen = chosen.map(Path::to_owned);
         let chosen = chosen.or_else(|| std::fs::read_link(directory.join(CHOSEN_LINK)).ok());
@@ -189,7 +190,7 @@ impl Programs {
     ///
     /// # Errors
     /// When a program does not run, or their minor versions differ.
-    pub(super) fn version(&self, names: &[&str]) -> Result<Option<(String, u32)>, String> {
+    pub(super) fn version(&self, names: &[&str]) -> Result<Option<(String, u32)>, Failure> {
         let mut first: Option<(String, u32)> = None;
         for name in names {
             let Some(file) = self.found(name) else {
@@ -200,17 +201,17 @@ impl Programs {
                 .arg("--version")
                 .stdin(Stdio::null())
                 .output();
-            let output = output.map_err(|error| format!("{shown} does not run: {error}"))?;
+            let output = output.context(Exit::Usage, format!("{shown} does not run"))?;
             let version = parse_version(&String::from_utf8_lossy(&output.stdout));
-            let (text, minor) = version.ok_or_else(|| {
-                format!("`{shown} --version` names no version 1.x: use a released build")
-            })?;
+            let version = version.ok_or("no version 1.x: use a released build");
+            let (text, minor) = version.context(Exit::Usage, format!("`{shown} --version`"))?;
             let (other, expected) = first.get_or_insert_with(|| (text.clone(), minor));
             if minor != *expected {
                 let leader = names[0];
-                return Err(format!(
+                let message = format!(
                     "{shown} is {text}, and {leader} is {other}: install both from one release"
-                ));
+                );
+                return Err(Failure::new(Exit::Usage, message));
             }
         }
         Ok(first)

@@ -4,6 +4,8 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use crate::exit::{Exit, Failure};
+
 /// The bit that keeps users from renaming each other's files in a shared directory.
 const STICKY: u32 = 0o1000;
 
@@ -12,7 +14,7 @@ const STICKY: u32 = 0o1000;
 ///
 /// # Errors
 /// With the first place that another user can change, and the way out.
-pub(crate) fn check(path: &Path) -> Result<bool, String> {
+pub(crate) fn check(path: &Path) -> Result<bool, Failure> {
     let (absolute, real) = (std::path::absolute(path), fs::canonicalize(path));
     if !rustix::process::geteuid().is_root() {
         return Ok(real.is_ok());
@@ -28,9 +30,10 @@ pub(crate) fn check(path: &Path) -> Result<bool, String> {
         let is_last = real.as_ref().is_ok_and(|real| real == place);
         if let Some(remedy) = remedy(&Entry::of(&found, is_last), sudoer) {
             let place = place.display();
-            return Err(format!(
+            let message = format!(
                 "another user can change {place}, and could become root through the programs of Kubernetes: use another directory, or check its content and run `{remedy} {place}`"
-            ));
+            );
+            return Err(Failure::new(Exit::Usage, message));
         }
     }
     Ok(exists)

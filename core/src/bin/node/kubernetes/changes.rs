@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate::kubernetes::host::{Chore, Network};
+use quorate::kubernetes::Error::{self, NeedsOperator, Transient};
+use quorate::kubernetes::host::{MachineChange, Network};
 use quorate::kubernetes::{DNS_ADDRESS, RUNTIME_SOCKET};
 
 use super::programs::Programs;
@@ -13,13 +14,13 @@ use super::programs::Programs;
 const PROTOCOL: &str = "113";
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-pub(super) fn perform(programs: &Programs, chore: &Chore) -> Result<(), String> {
+pub(super) fn perform(programs: &Programs, change: &MachineChange) -> Result<(), Error> {
     let tools = Tools(programs);
-    match chore {
-        Chore::SetNetwork(network) => tools.set_network(network),
-        Chore::PrepareRuntime => tools.prepare_runtime(),
-        Chore::RemovePods => tools.remove_pods(),
-        Chore::RemoveNetwork => tools.remove_network(),
+    match change {
+        MachineChange::SetNetwork(network) => tools.set_network(network),
+        MachineChange::PrepareRuntime => tools.prepare_runtime(),
+        MachineChange::RemovePods => tools.remove_pods(),
+        MachineChange::RemoveNetwork => tools.remove_network(),
     }
 }
 
@@ -27,36 +28,38 @@ struct Tools<'p>(&'p Programs);
 
 impl Tools<'_> {
     /// Runs a program, and returns its output.
-    fn run(&self, name: &str, arguments: &[&str]) -> Result<String, String> {
+    fn run(&self, name: &str, arguments: &[&str]) -> Result<String, Error> {
         let file = self
             .0
             .search(name)
-            .ok_or_else(|| format!("{name} is missing"))?;
+            .ok_or_else(|| NeedsOperator(format!("{name} is missing")))?;
         let output = Command::new(file)
             .args(arguments)
             .stdin(Stdio::null())
             .output();
-        let output = output.map_err(|error| format!("{name} does not run: {error}"))?;
+        let output =
+            output.map_err(|error| NeedsOperator(format!("{name} does not run: {error}")))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let (arguments, error) = (arguments.join(" "), String::from_utf8_lossy(&output.stderr));
-        Err(format!("`{name} {arguments}`: {}", error.trim()))
+        let line = format!("`{name} {arguments}`: {}", error.trim());
+        Err(NeedsOperator(line))
     }
 
     /// Runs `ip` with the words of `line`.
-    fn ip(&self, line: &str) -> Result<String, String> {
+    fn ip(&self, line: &str) -> Result<String, Error> {
         self.run("ip", &Vec::from_iter(line.split(' ')))
     }
 
-    fn ctr(&self, arguments: &[&str]) -> Result<String, String> {
+    fn ctr(&self, arguments: &[&str]) -> Result<String, Error> {
         let timeouts = ["--connect-timeout", "1s", "--timeout", "30s"];
         let target = ["--address", RUNTIME_SOCKET, "--namespace", "k8s.io"];
         self.run("ctr", &[&timeouts[..], &target[..], arguments].concat())
     }
 
     /// Tries every step, and returns the first error.
-    fn set_network(&self, network: &Network) -> Result<(), String> {
+    fn set_network(&self, network: &Network) -> Result<(), Error> {
         let address = self.ip(&format!("address replace {DNS_ADDRESS}/32 dev lo"));
         let mut steps = vec![address.map(drop), enable("/proc/sys/net/ipv4/ip_forward")];
         let range = network.pod_range;
@@ -89,13 +92,13 @@ impl Tools<'_> {
                 "route replace {subnet} via {via} proto {PROTOCOL}"
             ));
             steps.push(set.map(drop).map_err(|error| {
-                format!("{error}. All machines must share a layer-2 network, unless the cluster has --pod-network none")
+                error.reworded(|line| format!("{line}. All machines must share a layer-2 network, unless the cluster has --pod-network none"))
             }));
         }
         steps.into_iter().collect()
     }
 
-    fn remove_routes(&self, kept: &[String]) -> Result<(), String> {
+    fn remove_routes(&self, kept: &[String]) -> Result<(), Error> {
         let routes = self.ip(&format!("-4 route show proto {PROTOCOL}"))?;
         for subnet in routes.lines().filter_map(|line| line.split(' ').next()) {
             if !kept.iter().any(|kept| kept == subnet) {
@@ -105,11 +108,13 @@ impl Tools<'_> {
         Ok(())
     }
 
-    fn prepare_runtime(&self) -> Result<(), String> {
+    fn prepare_runtime(&self) -> Result<(), Error> {
         if !Path::new(RUNTIME_SOCKET).exists() {
-            return Err("containerd does not listen yet".to_owned());
+            return Err(Transient("containerd does not listen yet".to_owned()));
         }
-        self.ctr(&["version"])?;
+        // The socket may be that of an earlier containerd.
+        let version = self.ctr(&["version"]);
+        version.map_err(|error| Transient(error.to_string()))?;
         if let Some(archive) = self.0.pause_archive() {
             self.ctr(&["images", "import", &archive.to_string_lossy()])?;
             // The kubelet must not collect the image. The name may lack its registry, and newer
@@ -120,23 +125,19 @@ impl Tools<'_> {
         Ok(())
     }
 
-    fn remove_pods(&self) -> Result<(), String> {
+    fn remove_pods(&self) -> Result<(), Error> {
         let mut outcome = Ok(());
         for task in self.ctr(&["tasks", "list", "--quiet"])?.lines() {
             let removed = self.ctr(&["tasks", "delete", "--force", task]);
             // containerd deletes the task of a killed container by itself, and may be faster.
-            let removed = removed
-                .map(drop)
-                .or_else(|error| match error.contains("not found") {
-                    true => Ok(()),
-                    false => Err(error),
-                });
-            outcome = outcome.and(removed);
+            if !matches!(&removed, Err(error) if error.to_string().contains("not found")) {
+                outcome = outcome.and(removed.map(drop));
+            }
         }
         outcome
     }
 
-    fn remove_network(&self) -> Result<(), String> {
+    fn remove_network(&self) -> Result<(), Error> {
         // Each of these may not exist.
         let _ = self.ip(&format!("address delete {DNS_ADDRESS}/32 dev lo"));
         let _ = self.ip("link delete cni0");
@@ -149,9 +150,9 @@ impl Tools<'_> {
 }
 
 /// Sets a kernel setting of the network to 1.
-fn enable(setting: &str) -> Result<(), String> {
+fn enable(setting: &str) -> Result<(), Error> {
     if fs::read_to_string(setting).is_ok_and(|value| value.trim() == "1") {
         return Ok(());
     }
-    fs::write(setting, "1").map_err(|error| format!("cannot set {setting}: {error}"))
+    fs::write(setting, "1").map_err(|error| NeedsOperator(format!("cannot set {setting}: {error}")))
 }
