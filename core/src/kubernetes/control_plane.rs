@@ -42,11 +42,16 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
     Some(())
 }
 
+/// Adds the key that signs the tokens of service accounts. Returns its path.
+fn add_accounts_key(draft: &mut Draft<'_>) -> Option<String> {
+    let secrets = draft.held.secrets.as_ref();
+    let secrets = secrets.filter(|held| held.are(draft.me.keys))?;
+    let key = pem::pkcs8_to_pem(&secrets.accounts.to_pkcs8());
+    Some(draft.file("etc/accounts.key", key.as_str().to_owned()))
+}
+
 fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
-    let (me, held) = (draft.me, draft.held);
-    let secrets = held.secrets.as_ref().filter(|held| held.are(me.keys))?;
-    let signing_key = pem::pkcs8_to_pem(&secrets.accounts.to_pkcs8());
-    let signing_key = draft.file("etc/accounts.key", signing_key.as_str().to_owned());
+    let (me, signing_key) = (draft.me, add_accounts_key(draft)?);
     let public_key = pem::public_key_to_pem(&me.keys.accounts_key);
     let public_key = draft.file("etc/accounts.pub", public_key);
     let authority = draft.authority();
@@ -119,7 +124,7 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
 /// The leases of the leader election keep their defaults. Shorter ones gain little, and a busy
 /// machine loses them.
 fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
-    let me = draft.me;
+    let (me, signing_key) = (draft.me, add_accounts_key(draft)?);
     let mut arguments = vec![
         format!(
             "--kubeconfig={}",
@@ -127,6 +132,8 @@ fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         ),
         format!("--root-ca-file={}", draft.authority()),
         "--secure-port=0".to_owned(),
+        // Without the key, Secrets of the type `service-account-token` stay empty.
+        format!("--service-account-private-key-file={signing_key}"),
         "--use-service-account-credentials".to_owned(),
         // It creates this directory, by default in `/usr`.
         format!("--flex-volume-plugin-dir={}", draft.path("flex-volumes")),

@@ -156,6 +156,24 @@ fn renewal_comes_before_expiry_and_restarts_no_api_server() {
 }
 
 #[test]
+fn controllers_sign_tokens_with_the_key_of_the_api_server() {
+    let (view, secrets) = cluster();
+    let held = ask_for_all(&view, CONTROL_PLANE, &secrets);
+    let plan = plan(&view, CONTROL_PLANE, &held);
+    let value = |program, flag| {
+        let mut arguments = plan.launches[&program].arguments.iter();
+        arguments.find_map(|it| it.strip_prefix(flag)).expect(flag)
+    };
+    assert_eq!(
+        value(
+            Program::ControllerManager,
+            "--service-account-private-key-file="
+        ),
+        value(Program::ApiServer, "--service-account-signing-key-file=")
+    );
+}
+
+#[test]
 fn worker_runs_no_control_plane_and_routes_to_the_others() {
     let (view, secrets) = cluster();
     let plan = plan(&view, WORKER, &ask_for_all(&view, WORKER, &secrets));

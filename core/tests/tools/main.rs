@@ -3,6 +3,7 @@
 //!
 //! | file | what it tests | program |
 //! |---|---|---|
+//! | `controllers` | which controllers of Kubernetes run | a control plane of Kubernetes 1.34, or `QUORATE_KUBERNETES_DIR` |
 //! | `guide` | the commands of the operator's guide, and its alerts | `etcdctl`, or `QUORATE_ETCDCTL`; `promtool` |
 //! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
 //! | `units` | the systemd units of the packages | `systemd-analyze` |
@@ -18,6 +19,7 @@
     reason = "shared with the tests of reports, which use more of it"
 )]
 mod chromium;
+mod controllers;
 mod guide;
 mod page;
 #[path = "../ports/mod.rs"]
@@ -64,6 +66,11 @@ fn main() -> ExitCode {
             "systemd_understands_the_units",
             find("systemd-analyze"),
             units::are_understood,
+        ),
+        trial(
+            "all_controllers_of_kubernetes_run_but_the_listed_ones",
+            controllers::find(),
+            controllers::all_run_but_the_listed_ones,
         ),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
