@@ -28,7 +28,7 @@ import sys
 import tempfile
 import venv
 
-from kubernetes import Failed, Processes, form_cluster, until
+from local_cluster import Failed, Processes, form_cluster, until
 
 CLIENTS = pathlib.Path(__file__).resolve().parent / "clients"
 AETCD = ["aetcd==1.0.0", "grpcio-tools"]

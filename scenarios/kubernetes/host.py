@@ -42,6 +42,15 @@ SETTINGS = [
 ]
 
 
+def need_no_pods():
+    """Drops the programs that only a run with pods needs."""
+    kept = {"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"}
+    for name in set(PROGRAMS) - kept:
+        del PROGRAMS[name]
+    del TOOLS["nft"]
+    BUILT[:] = ["quorate", "check"]
+
+
 def find(name, folders):
     """The path of a program in `folders` or where packages put it, or None."""
     usual = [*os.get_exec_path(), *SYSTEM_PATH.split(":"), "/usr/lib", "/usr/libexec"]

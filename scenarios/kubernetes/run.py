@@ -29,6 +29,7 @@ from life_cycle import LifeCycle
 from machine import CommandError
 from report import EXIT, Report
 from steps import Scenario
+from without_pods import WithoutPods
 
 USAGE = 64
 CLEAN = "The host is as it was"
@@ -48,6 +49,8 @@ def arguments():
     add("--work", type=path, default="/var/tmp", metavar="DIR",
         help="where the machines' disks are during the run [default: %(default)s]")
     add("--life-cycle", action="store_true", help="try an operator's commands instead of faults")
+    add("--pods", choices=["yes", "no"], default="yes",
+        help="with no, only three control planes run [default: %(default)s]")
     add("--inside", type=path, help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -63,7 +66,8 @@ def perform(typed):
         refuse(["--inside is not for people: it would change the network of the host"])
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     report = Report(typed.report)
-    scenario = (LifeCycle if typed.life_cycle else Scenario)(typed.inside, typed.build, report)
+    kind = WithoutPods if typed.pods == "no" else LifeCycle if typed.life_cycle else Scenario
+    scenario = kind(typed.inside, typed.build, report)
     for step in scenario.steps():
         report.note(step.__doc__)
     report.save()
@@ -109,6 +113,11 @@ def clean_up(work, before):
 
 
 def main(typed):
+    has_pods = typed.pods == "yes"
+    if typed.life_cycle and not has_pods:
+        refuse(["--life-cycle needs pods"])
+    if not has_pods:
+        host.need_no_pods()
     if typed.life_cycle:
         host.PROGRAMS["etcdctl"] = "etcd-client"
     obstacles = host.obstacles(typed.programs, typed.build)
@@ -123,8 +132,9 @@ def main(typed):
     about = {"command": shlex.join(sys.argv), "began": time.strftime("%F %T %Z")}
     try:
         host.gather(typed.programs, typed.build, work / "programs")
-        images.write(work / "programs", typed.build)
-        for name in ["quorate", "kubelet", "containerd"]:
+        if has_pods:
+            images.write(work / "programs", typed.build)
+        for name in ["quorate", *(["kubelet", "containerd"] if has_pods else ["kube-apiserver"])]:
             version = [work / "programs" / name, "--version"]
             about[name] = subprocess.check_output(version, text=True).strip()
         isolate(work)

@@ -67,28 +67,15 @@ class Scenario:
     def join(self):
         """`add-node` and `join` add two control planes and a worker"""
         cluster = self.cluster
-        for _ in range(2):
-            line = cluster.invite()
-            machine, began = cluster.boot(), time.monotonic()
-            machine.start("join", line)
-            cluster.until("it is a member", lambda: machine.run("quorate", "status"))
-        cluster.log_in()
-        cluster.until("the cluster is highly available", cluster.is_highly_available)
-        self.report.figures["highly available"] = time.monotonic() - began
+        self.add_control_planes()
         line = cluster.invite("--worker")
         cluster.boot(is_worker=True).start("join", line, "--worker")
         cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since=0))
 
     def use_pods(self):
         """Pods reach pods on other machines, a Service and DNS; `logs` and `exec` work"""
-        cluster = self.cluster
-        cluster.until("the pods work", cluster.do_pods_work, pause=2)
-        with api.Connection(cluster.servers()[0], cluster.tls) as connection:
-            traffic.prepare(connection)
-        self.traffic = traffic.Traffic(self.record, cluster.tls)
-        for machine in cluster.servers():
-            self.traffic.add(machine)
-        self.recover()
+        self.await_web_pods()
+        self.start_traffic()
 
     def kill_leader(self):
         """The leader's machine loses power and cable"""
@@ -214,6 +201,33 @@ class Scenario:
         container["args"] += report
         return job
 
+    def add_control_planes(self):
+        cluster = self.cluster
+        for _ in range(2):
+            line = cluster.invite()
+            machine, began = cluster.boot(), time.monotonic()
+            machine.start("join", line)
+            cluster.until("it is a member", lambda: machine.run("quorate", "status"))
+        cluster.log_in()
+        cluster.until("the cluster is highly available", cluster.is_highly_available)
+        self.report.figures["highly available"] = time.monotonic() - began
+
+    def start_traffic(self):
+        cluster = self.cluster
+        with api.Connection(cluster.servers()[0], cluster.tls) as connection:
+            traffic.prepare(connection)
+        self.traffic = traffic.Traffic(self.record, cluster.tls)
+        for machine in cluster.servers():
+            self.traffic.add(machine)
+        self.recover()
+
+    def await_nodes(self, since):
+        cluster = self.cluster
+        cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since), pause=1)
+
+    def await_web_pods(self):
+        self.cluster.until("the pods work", self.cluster.do_pods_work, pause=2)
+
     def deploy_near(self, machine):
         """Runs the Deployment `one`, whose pod prefers this machine."""
         cluster = self.cluster
@@ -250,14 +264,14 @@ class Scenario:
         cluster, since = self.cluster, time.time()
         cluster.until("all programs are well", cluster.are_programs_well, pause=1)
         cluster.until("the cluster is highly available", cluster.is_highly_available, pause=1)
-        cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since), pause=1)
-        cluster.until("the pods work", cluster.do_pods_work, pause=2)
+        self.await_nodes(since)
+        self.await_web_pods()
         self.await_updates()
         for machine in cluster.members:
             self.record.note_healthy(machine.name)
         # A watch is judged only while its server is healthy, so that state has to last.
         time.sleep(SILENCE + 5)
-        cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since))
+        self.await_nodes(since)
         memories = zip(*(one.node_memory() for one in cluster.members))
         for name, values in zip(["memory", "anonymous"], memories):
             self.report.figures[name] = max(*values, self.report.figures.get(name, 0))

@@ -40,6 +40,8 @@ class Traffic:
     def __init__(self, record, tls):
         self.record, self.tls = record, tls
         self.numbers = itertools.count()
+        # For each server: the revision of the last update that it has acknowledged.
+        self.revisions = {}
         self.writers, self.is_writing = [], True
         # Exceptions that have ended a thread. A client that is gone must not look like a pass.
         self.crashes = []
@@ -86,9 +88,14 @@ class Traffic:
     def update(self, machine, connection):
         """Sends one update, and never repeats it."""
         number, began, is_acknowledged = next(self.numbers), self.record.now(), False
+        earlier, body = max(self.revisions.copy().values(), default=0), {"data": {str(number): ""}}
         try:
-            connection.call("PATCH", f"{PATH}/map-{number % MAPS}", {"data": {str(number): ""}})
+            changed = connection.call("PATCH", f"{PATH}/map-{number % MAPS}", body)
             is_acknowledged = True
+            revision = self.revisions[machine.name] = int(changed["metadata"]["resourceVersion"])
+            if revision <= earlier:
+                wrong = f"{machine.name}: update {number} has revision {revision}, after {earlier}"
+                self.record.wrong_events.append(wrong)
         finally:
             update = Update(number, machine.name, began, self.record.now(), is_acknowledged)
             self.record.updates.append(update)

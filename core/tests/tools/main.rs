@@ -6,6 +6,7 @@
 //! | `controllers` | which controllers of Kubernetes run | a control plane of Kubernetes 1.34, or `QUORATE_KUBERNETES_DIR` |
 //! | `guide` | the commands of the operator's guide, and its alerts | `etcdctl`, or `QUORATE_ETCDCTL`; `promtool` |
 //! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
+//! | `record` | the judgments of `scenarios/kubernetes` | `python3` |
 //! | `units` | the systemd units of the packages | `systemd-analyze` |
 #![allow(
     clippy::disallowed_methods,
@@ -24,6 +25,7 @@ mod guide;
 mod page;
 #[path = "../ports/mod.rs"]
 mod ports;
+mod record;
 #[path = "../running/mod.rs"]
 mod running;
 mod units;
@@ -71,6 +73,11 @@ fn main() -> ExitCode {
             "all_controllers_of_kubernetes_run_but_the_listed_ones",
             controllers::find(),
             controllers::all_run_but_the_listed_ones,
+        ),
+        trial(
+            "the_judgments_of_the_kubernetes_scenario_pass_their_tests",
+            find("python3"),
+            record::judgments_pass_their_tests,
         ),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
