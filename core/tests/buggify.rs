@@ -105,14 +105,12 @@ fn planted_bugs_stand_in_their_macro() {
 }
 
 #[test]
+#[cfg_attr(feature = "buggify", ignore = "this build has the feature")]
 fn binary_has_no_fault_points_without_the_feature() {
     let binary = fs::read(env!("CARGO_BIN_EXE_quorate")).unwrap();
     let mark = mark();
     let found = binary
         .windows(mark.len())
         .any(|bytes| bytes == mark.as_bytes());
-    assert!(
-        !found || cfg!(feature = "buggify"),
-        "a fault point is in the binary"
-    );
+    assert!(!found, "a fault point is in the binary");
 }
