@@ -1,10 +1,11 @@
 //! The command line as the user typed it, before validation.
 
-use crate::admin::{client_cert, commands, rotate_ca};
+use crate::commands::admin::{client_cert, cluster, rotate_ca};
+use crate::commands::{demo, manuals, recover, restore, sql, start, status};
 use crate::exit::Failure;
-use crate::{
-    demo, etcd_flags, kubernetes, kubernetes_fetch, manuals, recover, restore, sql, start, status,
-};
+use crate::kubernetes;
+use crate::kubernetes::fetch;
+use crate::settings::etcd_flags;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -59,17 +60,17 @@ pub(crate) enum Command {
     #[command(long_about = start::ABOUT_JOIN)]
     Join(start::JoinArguments),
     /// Print the line with which one more node joins the cluster.
-    #[command(long_about = commands::ABOUT)]
-    AddNode(commands::AddNodeArguments),
+    #[command(long_about = cluster::ABOUT)]
+    AddNode(cluster::AddNodeArguments),
     /// List or revoke join tokens.
     #[command(subcommand)]
-    Token(commands::TokenCommand),
+    Token(cluster::TokenCommand),
     /// Remove a member from the cluster for good.
-    #[command(long_about = commands::ABOUT_REMOVE)]
-    RemoveNode(commands::RemoveNodeArguments),
+    #[command(long_about = cluster::ABOUT_REMOVE)]
+    RemoveNode(cluster::RemoveNodeArguments),
     /// Remove this machine's node from its cluster.
-    #[command(long_about = commands::ABOUT_LEAVE)]
-    Leave(commands::LeaveArguments),
+    #[command(long_about = cluster::ABOUT_LEAVE)]
+    Leave(cluster::LeaveArguments),
     /// Continue with this node alone when most voters are lost for good.
     #[command(long_about = recover::ABOUT)]
     Recover(recover::Arguments),
@@ -84,9 +85,9 @@ pub(crate) enum Command {
     RotateCa(rotate_ca::Arguments),
     /// Turn authentication of the etcd API off.
     #[command(subcommand)]
-    Auth(commands::AuthCommand),
+    Auth(cluster::AuthCommand),
     /// Change the failure domain of this machine's node.
-    SetFailureDomain(commands::FailureDomainArguments),
+    SetFailureDomain(cluster::FailureDomainArguments),
     /// Create, list, drop, export, import and query SQL databases.
     #[command(subcommand)]
     Sql(sql::Command),
@@ -95,16 +96,16 @@ pub(crate) enum Command {
     Status(status::Arguments),
     /// Get the programs of Kubernetes.
     #[command(subcommand)]
-    Kubernetes(kubernetes_fetch::KubernetesCommand),
+    Kubernetes(fetch::KubernetesCommand),
     /// Run kubectl with all rights, on a control plane.
     #[command(disable_help_flag = true)]
     Kubectl(kubernetes::commands::KubectlArguments),
     /// Print a kubeconfig for clients on other machines.
     #[command(long_about = kubernetes::commands::ABOUT_KUBECONFIG)]
-    Kubeconfig(commands::Target),
+    Kubeconfig(cluster::Target),
     /// Replace the keys of Kubernetes, as after the theft of a machine.
     #[command(long_about = kubernetes::commands::ABOUT_ROTATE)]
-    RotateKubernetesKeys(commands::Target),
+    RotateKubernetesKeys(cluster::Target),
     /// Become a program that ends with the node.
     #[command(hide = true)]
     Supervised(kubernetes::process::Arguments),

@@ -17,8 +17,8 @@ use tonic::Code;
 
 use super::programs::{KUBECTL_LINK, Programs};
 use super::trust;
-use crate::admin::client::{Client, call};
-use crate::admin::commands::Target;
+use crate::commands::admin::client::{Client, call};
+use crate::commands::admin::cluster::Target;
 use crate::exit::{Context, Exit, Failure};
 use crate::print::{self, say};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 
-use crate::own_address;
+use crate::machine::own_address;
 
 /// The bit of the capability that allows a process to lower its OOM score.
 const CAP_SYS_RESOURCE: u64 = 1 << 24;

@@ -1,6 +1,7 @@
 //! Kubernetes on the real machine.
 //!
 //! * `preflight`: checks the settings and the machine before anything is changed
+//! * `fetch`: downloads the programs that `releases` lists
 //! * `programs`: finds the programs, and reads their versions
 //! * `machine`: facts about the machine
 //! * `trust`: the directories from which root may run programs
@@ -9,13 +10,15 @@
 
 mod changes;
 pub(crate) mod commands;
+pub(crate) mod fetch;
 mod host;
 mod http;
 mod machine;
 mod preflight;
 pub(crate) mod process;
 mod programs;
-pub(crate) mod trust;
+mod releases;
+mod trust;
 
 use std::sync::Arc;
 

@@ -17,9 +17,9 @@ use quorate::tls::PeerIdentity;
 
 use super::programs::Programs;
 use super::{Checked, PodNetwork, RunsPods, Timers, machine};
-use crate::config::{Config, DEFAULT_DATA_DIR};
 use crate::exit::{Context, Exit, Failure};
 use crate::settings::Settings;
+use crate::settings::config::{Config, DEFAULT_DATA_DIR};
 
 const DEFAULT_API_PORT: u16 = 6443;
 const DEFAULT_POD_RANGE: &str = "10.244.0.0/16";

@@ -17,7 +17,7 @@ use quorate::tls::{ApiKey, name};
 use serde_json::json;
 
 use super::client::call;
-use super::commands::{Output, span, stamp};
+use super::cluster::{Output, span, stamp};
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 

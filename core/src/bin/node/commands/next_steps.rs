@@ -5,8 +5,8 @@ use std::path::Path;
 use quorate::membership::{addresses, are_local};
 use quorate::node::Node;
 
-use crate::config::DEFAULT_DATA_DIR;
 use crate::kubernetes::Runs;
+use crate::settings::config::DEFAULT_DATA_DIR;
 
 /// The facts that the text is made of.
 pub(crate) struct NextSteps<'a> {

@@ -15,10 +15,10 @@ use quorate::membership::Address;
 use quorate::storage::data_dir::KUBERNETES;
 use sha2::{Digest as _, Sha256};
 
-use crate::admin::commands::Target;
+use crate::commands::admin::cluster::Target;
 use crate::exit::{Context, Exit, Failure};
+use crate::kubernetes::releases::{self, Download, KUBERNETES_VERSION, sum_of};
 use crate::kubernetes::trust;
-use crate::kubernetes_releases::{self, Download, KUBERNETES_VERSION, sum_of};
 use crate::print::say;
 
 /// The long help of `quorate kubernetes fetch`.
@@ -45,7 +45,7 @@ pub(crate) enum KubernetesCommand {
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The version of Kubernetes. The other programs have fixed versions.
-    #[arg(default_value = KUBERNETES_VERSION, value_parser = kubernetes_releases::version)]
+    #[arg(default_value = KUBERNETES_VERSION, value_parser = releases::version)]
     version: String,
     #[command(flatten)]
     target: Target,
@@ -68,8 +68,8 @@ const LARGEST_SUMS: u64 = 64 << 10;
 /// `quorate kubernetes`
 pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
     let KubernetesCommand::Fetch(arguments) = command;
-    let architecture = kubernetes_releases::architecture()?;
-    let downloads = kubernetes_releases::downloads(&arguments.version, architecture);
+    let architecture = releases::architecture()?;
+    let downloads = releases::downloads(&arguments.version, architecture);
     let server = Server::new(arguments.mirror.as_deref(), arguments.sums.is_some())?;
     let sums = match &arguments.sums {
         Some(file) => given_sums(file, &downloads)?,

@@ -1,10 +1,10 @@
 //! `quorate restore`: makes a new cluster from a snapshot file.
 
-use crate::config::Config;
+use crate::commands::start::ConfigFile;
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 use crate::settings::Settings;
-use crate::start::ConfigFile;
+use crate::settings::config::Config;
 use clap::Args;
 use quorate::bbolt::FileError;
 use quorate::etcd_file::{Import, ImportError, Sealing, Summary};

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate::proto::admin::{RemoveNodeRequest, RotateCaRequest};
 
 use super::client::{Client, call};
-use super::commands::{Target, done, span};
+use super::cluster::{Target, done, span};
 use crate::exit::Failure;
 use crate::print::say;
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::Database;
 use super::format::Format;
-use crate::admin::client::call;
+use crate::commands::admin::client::call;
 use crate::exit::{Context, Exit, Failure};
 use crate::print;
 

@@ -3,13 +3,13 @@
 //! * `path`: where the socket is
 //! * `server`: serves the admin service on it
 //! * `client`: calls the node
-//! * `commands`: commands that change the cluster
+//! * `cluster`: commands that change the cluster
 //! * `client_cert`: issues, lists and revokes the certificates of clients
 //! * `rotate_ca`: replaces the CAs
 
 pub(crate) mod client;
 pub(crate) mod client_cert;
-pub(crate) mod commands;
+pub(crate) mod cluster;
 mod path;
 pub(crate) mod rotate_ca;
 mod server;

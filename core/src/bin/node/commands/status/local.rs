@@ -1,7 +1,7 @@
 //! The cluster as its leader sees it, asked through this machine's node.
 
 use super::Report;
-use crate::admin::client::call;
+use crate::commands::admin::client::call;
 use crate::exit::{Exit, Failure};
 use crate::kubernetes;
 use quorate::proto::admin::{AvailabilityCode, KubernetesStatusReply, StatusReply, StatusRequest};

@@ -1,7 +1,7 @@
 //! Structured logs on standard error, for people or for machines.
 
-use crate::config::Log;
 use crate::settings::LogFormat;
+use crate::settings::config::Log;
 use std::io::{self, IsTerminal};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;

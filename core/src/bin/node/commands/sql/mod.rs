@@ -1,9 +1,8 @@
 //! `quorate sql`: the SQL databases, through the node on this machine.
 //!
-//! * `shell`: runs statements; `format`: prints their rows; `settings`: the settings of a node
+//! * `shell`: runs statements; `format`: prints their rows
 
 mod format;
-pub(crate) mod settings;
 mod shell;
 
 use std::path::{Path, PathBuf};
@@ -12,8 +11,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate::proto::admin::{ManageSqlRequest, SqlTask};
 
-use crate::admin::client::call;
-use crate::admin::commands::Target;
+use crate::commands::admin::client::call;
+use crate::commands::admin::cluster::Target;
 use crate::exit::{Context, Exit, Failure};
 use crate::print::say;
 

@@ -1,15 +1,16 @@
 //! `quorate start` and `quorate join`: run a node until it is asked to stop.
 
-use crate::admin::commands::{Role, span};
-use crate::config::Config;
+use crate::commands::admin;
+use crate::commands::admin::cluster::{Role, span};
+use crate::commands::join_line::LineSource;
+use crate::commands::next_steps::NextSteps;
 use crate::exit::{Context, Exit, Failure};
-use crate::join_line::LineSource;
 use crate::kubernetes::{Checked, Joining, configure};
-use crate::next_steps::NextSteps;
+use crate::machine::systemd::Systemd;
+use crate::machine::{fd_limit, file_modes, log, own_address};
 use crate::print::{self, say};
+use crate::settings::config::Config;
 use crate::settings::{LogFormat, Settings};
-use crate::systemd::Systemd;
-use crate::{admin, fd_limit, file_modes, log, own_address};
 use clap::Args;
 use quorate::join::driver::JoinError;
 use quorate::join::joiner::JoinFailure;

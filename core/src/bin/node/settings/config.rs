@@ -1,10 +1,11 @@
 //! The validated settings of a node. All defaults are here.
 
 use crate::client::is_loopback;
-use crate::client_tls;
 use crate::exit::Failure;
+use crate::machine::own_address;
+use crate::settings::client_tls;
 use crate::settings::{LogFormat, Settings};
-use crate::{auth_token, etcd_settings, own_address};
+use crate::settings::{auth_token, etcd_settings};
 use quorate::membership::{Policy, may_be_claimed};
 use quorate::node::config::{ClientAccess, FindAddress, MetricsAddress, NodeConfig};
 use quorate::node::jwt::Jwt;
@@ -58,7 +59,7 @@ impl Config {
     pub(crate) fn check(settings: Settings) -> Result<Self, Failure> {
         let mut errors = Errors::default();
         let policy = errors.policy(&settings);
-        let sql = crate::sql::settings::check(&settings, &mut errors.0);
+        let sql = crate::settings::sql::check(&settings, &mut errors.0);
         let retention = etcd_settings::retention(&settings).map_err(|error| errors.0.push(error));
         let api = etcd_settings::api(&settings).map_err(|all| errors.0.extend(all));
         let tls = client_tls::check(&settings).unwrap_or_else(|error| {

@@ -1,6 +1,6 @@
 //! `quorate recover`: continues with one survivor of a lost quorum.
 
-use crate::admin::commands::{Target, span};
+use crate::commands::admin::cluster::{Target, span};
 use crate::exit::{Exit, Failure};
 use crate::print::say;
 use clap::Args;

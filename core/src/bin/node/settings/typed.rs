@@ -5,9 +5,9 @@
 //! everything.
 
 use crate::args::refusals;
-use crate::etcd_settings::{Amount, CompactionMode};
 use crate::exit::{Context, Exit, Failure};
 use crate::kubernetes::{PodNetwork, RunsPods, Timers};
+use crate::settings::etcd_settings::{Amount, CompactionMode};
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
 use std::fs;

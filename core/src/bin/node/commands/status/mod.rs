@@ -16,8 +16,8 @@ mod remote;
 mod view;
 mod yaml;
 
-use crate::admin::commands::{Target, span};
 use crate::client::Login;
+use crate::commands::admin::cluster::{Target, span};
 use crate::exit::Failure;
 use crate::print::{self, say};
 use clap::{Args, ValueEnum};
