@@ -12,8 +12,8 @@ use libtest_mimic::{Arguments, Trial};
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, Verdict};
 use quorate_scenarios::catalog;
-use quorate_scenarios::processes::Program;
-use quorate_scenarios::processes::sandbox::Sandbox;
+use quorate_scenarios::worlds::processes::Program;
+use quorate_scenarios::worlds::processes::sandbox::Sandbox;
 
 const CHAOS: &str = env!("CARGO_BIN_EXE_chaos");
 

@@ -30,7 +30,6 @@ use crate::proto::admin::{
 };
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
-use crate::runtime::BoxFuture;
 use crate::runtime::{BoxFuture, watch};
 use crate::storage::data_dir::{Directory, NodeRecord};
 use crate::tls::{Authority, ClientPort};

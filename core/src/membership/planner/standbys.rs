@@ -1,16 +1,10 @@
 //! The planner's rules for standbys and spares.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::Planner;
 use crate::ids::NodeId;
-use crate::membership::assessment::{AssessedMember, Assessment, quorum};
-use crate::membership::health::{Contact, Health};
-use crate::membership::plan::{Plan, Reason, RoleChange, Step, Why};
-use crate::membership::policy::{Policy, largest_odd};
-use crate::membership::role::{Duty, MemberFacts, Role, Signer};
-use crate::runtime::Instant;
+use crate::membership::assessment::AssessedMember;
+use crate::membership::plan::{Reason, Step, Why};
+use crate::membership::role::{Duty, Role};
 
 impl Planner<'_> {
     /// Makes a standby a spare if it should hold no data, or if there are too many. A lost one goes

@@ -1,16 +1,12 @@
 //! The planner's rules for voters.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::Planner;
-use crate::ids::NodeId;
-use crate::membership::assessment::{AssessedMember, Assessment, quorum};
-use crate::membership::health::{Contact, Health};
-use crate::membership::plan::{Plan, Reason, RoleChange, Step, Why};
-use crate::membership::policy::{Policy, largest_odd};
-use crate::membership::role::{Duty, MemberFacts, Role, Signer};
-use crate::runtime::Instant;
+use crate::membership::assessment::AssessedMember;
+use crate::membership::plan::{Reason, Step, Why};
+use crate::membership::role::{Role, Signer};
 
 impl Planner<'_> {
     /// Removes a vote when there are more voters than wanted. If one voter is wanted, up to three

@@ -14,7 +14,7 @@ use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
 use crate::membership::Role;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
-use crate::runtime::{self, BoxFuture, Instant};
+use crate::runtime::{self, Instant};
 use crate::storage::file_names::LOG_HEAD;
 
 /// How often leader and roles are compared. A change that is undone sooner may be missed.

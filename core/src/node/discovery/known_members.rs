@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::event::Event;
-use crate::ids::{Epoch, NodeId};
+use crate::ids::NodeId;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{MemberView, SaidOfLog};
 use crate::node::directory::stored_view::view_of;

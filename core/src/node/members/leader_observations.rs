@@ -4,29 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ServerState;
-
-use super::member_clocks::MemberClocks;
-use super::member_reports::{Inquiry, MemberReports};
-use super::signing_key::SigningKey;
-use super::status_board::StatusBoard;
-use crate::event::Event;
+use super::member_reports::MemberReports;
 use crate::ids::NodeId;
-use crate::membership::assessment::Assessment;
-use crate::membership::health::{Arrival, Health};
-use crate::membership::plan::{Plan, RoleChange, Step, by_name};
-use crate::membership::planner::{Configuration, OwnTerm, RaftFacts, plan_assessed};
-use crate::membership::policy::Policy;
-use crate::membership::role::{MemberFacts, Role, Signer};
-use crate::membership::status::{NodeReport, Status};
-use crate::node::discovery::known_members::KnownMembers;
+use crate::membership::health::Health;
+use crate::membership::status::NodeReport;
 use crate::proto::store;
-use crate::raft::replica::Replica;
-use crate::raft::rpc::peers::with_timeout;
-use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::{self, Instant, WallTime, fault_point};
-use crate::state::{StateError, command};
-use crate::tls::validity::NODE_LIFE;
+use crate::runtime::Instant;
 
 /// Interval between status requests to a member that holds data, or to a spare with an outdated
 /// member view.

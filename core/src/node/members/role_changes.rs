@@ -1,32 +1,12 @@
 //! Translates between the roles of the member table and Raft's membership.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
 
-use openraft::ServerState;
-
-use super::member_clocks::MemberClocks;
-use super::member_reports::{Inquiry, MemberReports};
-use super::signing_key::SigningKey;
-use super::status_board::StatusBoard;
-use crate::event::Event;
 use crate::ids::NodeId;
-use crate::membership::assessment::Assessment;
-use crate::membership::health::{Arrival, Health};
-use crate::membership::plan::{Plan, RoleChange, Why};
-use crate::membership::planner::{Configuration, OwnTerm, RaftFacts, plan_assessed};
-use crate::membership::policy::Policy;
-use crate::membership::role::{MemberFacts, Role, Signer};
-use crate::membership::status::{NodeReport, Status};
-use crate::node::discovery::known_members::KnownMembers;
+use crate::membership::plan::{RoleChange, Why};
+use crate::membership::role::Role;
 use crate::proto::store;
-use crate::raft::replica::Replica;
-use crate::raft::rpc::peers::with_timeout;
-use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::{self, Instant, WallTime, fault_point};
-use crate::state::{StateError, command};
-use crate::tls::validity::NODE_LIFE;
+use crate::raft::types::StoredMembership;
 
 /// Finds a role in the member table that Raft's membership lacks, and returns the change that makes
 /// the membership match the table. This happens when a step was interrupted before it became a log

@@ -4,7 +4,7 @@
 //! log remembers an unfinished step of an earlier leader. So a new leader first ends a joint
 //! configuration, and then repairs differences between the member table and Raft's membership.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,25 +12,25 @@ use openraft::ServerState;
 
 use super::leader_observations::{Asked, LeaderObservations};
 use super::member_clocks::MemberClocks;
-use super::member_reports::{Inquiry, MemberReports};
+use super::member_reports::Inquiry;
 use super::role_changes::{repair, role_message, roles_after, standbys_after};
 use super::signing_key::SigningKey;
 use super::status_board::StatusBoard;
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::membership::assessment::Assessment;
-use crate::membership::health::{Arrival, Health};
-use crate::membership::plan::{Plan, RoleChange, Step, by_name};
+use crate::membership::health::Arrival;
+use crate::membership::plan::{Plan, Step, by_name};
 use crate::membership::planner::{Configuration, OwnTerm, RaftFacts, plan_assessed};
 use crate::membership::policy::Policy;
 use crate::membership::role::{MemberFacts, Role, Signer};
-use crate::membership::status::{NodeReport, Status};
+use crate::membership::status::Status;
 use crate::node::discovery::known_members::KnownMembers;
 use crate::proto::store;
 use crate::raft::replica::Replica;
 use crate::raft::rpc::peers::with_timeout;
 use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::{self, Instant, WallTime, fault_point};
+use crate::runtime::{self, WallTime, fault_point};
 use crate::state::{StateError, command};
 use crate::tls::validity::NODE_LIFE;
 

@@ -30,16 +30,13 @@ pub mod size;
 mod storage;
 mod writer;
 
-use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::stream::{Stream, try_unfold};
-use openraft::OptionalSend;
-use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
 
 use self::memory::{Job, Memory, pair};
@@ -48,7 +45,7 @@ use self::size::FreeSpace;
 use self::writer::write_queue;
 use super::invariants::StateProgress;
 use super::rollback::divergence::OwnLog;
-use super::types::{Entry, LogId, Types, Vote};
+use super::types::{Entry, LogId, Vote};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};

@@ -3,29 +3,15 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures_util::stream::{Stream, try_unfold};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use super::Log;
-use super::memory::{Job, Memory, pair};
-use super::segments::{Journal, JournalReader, PeerPosition};
-use super::size::FreeSpace;
-use super::writer::write_queue;
-use crate::event::Event;
-use crate::ids::NodeId;
-use crate::metrics::{Counter, Histogram};
-use crate::raft::invariants::StateProgress;
-use crate::raft::rollback::divergence::OwnLog;
+use super::memory::Job;
 use crate::raft::types::{Entry, LogId, Types, Vote};
-use crate::runtime::{self, watch};
-use crate::storage::file_names::LOG_HEAD;
-use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// One read for replication, or ahead of the state machine, returns at most this many bytes.
 pub(super) const READ_BYTES: usize = 1 << 20;

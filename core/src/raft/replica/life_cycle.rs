@@ -1,40 +1,21 @@
 //! How a replica starts and ends its Raft instances.
 
-use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use super::Replica;
-use crate::ids::{NodeId, Revision};
-use crate::proto::{peer, store};
 use crate::raft::apply::deferred_commit::DeferredCommit;
-use crate::raft::apply::snapshot::Incoming;
-use crate::raft::apply::state_machine::{Progress, StateMachine};
-use crate::raft::instance::{CurrentInstance, Instance};
-use crate::raft::leadership::Leadership;
+use crate::raft::apply::state_machine::StateMachine;
+use crate::raft::instance::Instance;
 use crate::raft::local_barrier::LocalBarrier;
 use crate::raft::log::full_disk::FullDisk;
-use crate::raft::problem::Problem;
-use crate::raft::proposer::{Pause, ProposeError, Proposer};
-use crate::raft::read_index::{ReadError, ReadIndex};
-use crate::raft::reconfigure::Reconfigure;
-use crate::raft::rollback::check::RollbackCheck;
-use crate::raft::rollback::divergence::OwnLog;
+use crate::raft::proposer::Proposer;
+use crate::raft::read_index::ReadIndex;
 use crate::raft::rpc::client::Network;
-use crate::raft::rpc::peers::Peers;
 use crate::raft::runtime::with_pace;
 use crate::raft::stores::{OpenStores, StartError, Stores};
-use crate::raft::timing::config::Timing;
-use crate::raft::types::{LogId, Metrics, NodeRaft, StoredMembership, Vote};
-use crate::raft::upkeep::Upkeep;
+use crate::raft::types::NodeRaft;
 use crate::runtime;
-use crate::state::reader_pool::Readers;
-use crate::state::{
-    Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, State, StateError, command,
-    members,
-};
-use crate::storage::sqlite::Databases;
 
 impl Replica {
     /// Opens the stores and starts Raft over them. Reads fail until the stores are open, and

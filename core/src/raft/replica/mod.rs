@@ -11,26 +11,21 @@ mod reads;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::apply::deferred_commit::DeferredCommit;
 use super::apply::snapshot::Incoming;
-use super::apply::state_machine::{Progress, StateMachine};
+use super::apply::state_machine::Progress;
 use super::instance::{CurrentInstance, Instance};
 use super::leadership::Leadership;
-use super::local_barrier::LocalBarrier;
-use super::log::full_disk::FullDisk;
 use super::problem::Problem;
 use super::proposer::{Pause, ProposeError, Proposer};
-use super::read_index::{ReadError, ReadIndex};
+use super::read_index::ReadIndex;
 use super::reconfigure::Reconfigure;
 use super::rollback::check::RollbackCheck;
 use super::rollback::divergence::OwnLog;
-use super::rpc::client::Network;
 use super::rpc::peers::Peers;
-use super::runtime::with_pace;
-use super::stores::{OpenStores, StartError, Stores};
+use super::stores::StartError;
 use super::timing::config::Timing;
 use super::types::{LogId, Metrics, NodeRaft, StoredMembership, Vote};
 use super::upkeep::Upkeep;
@@ -38,10 +33,7 @@ use crate::ids::{NodeId, Revision};
 use crate::proto::{peer, store};
 use crate::runtime;
 use crate::state::reader_pool::Readers;
-use crate::state::{
-    Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, State, StateError, command,
-    members,
-};
+use crate::state::{Auth, Feed, Reader, Response, SharedAuth, State, StateError, command, members};
 use crate::storage::sqlite::Databases;
 
 /// A disk that finishes no write for this long is stalled. A leader responds to a write only after

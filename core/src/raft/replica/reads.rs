@@ -1,40 +1,16 @@
 //! Reads of the state, which never go back behind what this node has told a client.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use super::Replica;
-use crate::ids::{NodeId, Revision};
-use crate::proto::{peer, store};
 use crate::raft::apply::deferred_commit::DeferredCommit;
-use crate::raft::apply::snapshot::Incoming;
-use crate::raft::apply::state_machine::{Progress, StateMachine};
-use crate::raft::instance::{CurrentInstance, Instance};
-use crate::raft::leadership::Leadership;
-use crate::raft::local_barrier::LocalBarrier;
-use crate::raft::log::full_disk::FullDisk;
-use crate::raft::problem::Problem;
-use crate::raft::proposer::{Pause, ProposeError, Proposer};
-use crate::raft::read_index::{ReadError, ReadIndex};
-use crate::raft::reconfigure::Reconfigure;
-use crate::raft::rollback::check::RollbackCheck;
-use crate::raft::rollback::divergence::OwnLog;
-use crate::raft::rpc::client::Network;
-use crate::raft::rpc::peers::Peers;
-use crate::raft::runtime::with_pace;
-use crate::raft::stores::{OpenStores, StartError, Stores};
-use crate::raft::timing::config::Timing;
-use crate::raft::types::{LogId, Metrics, NodeRaft, StoredMembership, Vote};
-use crate::raft::upkeep::Upkeep;
+use crate::raft::instance::Instance;
+use crate::raft::read_index::ReadError;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
-use crate::state::{
-    Auth, Digest, Feed, Reader, Response, SharedAuth, Snapshots, State, StateError, command,
-    members,
-};
-use crate::storage::sqlite::Databases;
+use crate::state::{Digest, Snapshots, StateError};
 
 impl Replica {
     /// A committed log index. Nothing that this process has told a client is newer.

@@ -352,7 +352,7 @@ impl Staging {
         }
     }
 
-    fn membership(&self) -> Option<(crate::proto::store::LogId, crate::proto::store::Membership)> {
+    fn membership(&self) -> Option<(LogId, crate::proto::store::Membership)> {
         self.head.membership_id.zip(self.head.membership.clone())
     }
 }
@@ -384,7 +384,7 @@ fn replace(
     connection: &Connection,
     records: &Records,
     counters: &Counters,
-    membership: Option<&(crate::proto::store::LogId, crate::proto::store::Membership)>,
+    membership: Option<&(LogId, crate::proto::store::Membership)>,
 ) -> Result<(), StateError> {
     let transaction = connection.unchecked_transaction()?;
     for table in TABLES {
