@@ -7,11 +7,11 @@
 )]
 
 use quorate_jepsen_style::check::linear::Linearizability;
+use quorate_jepsen_style::check::replay::Recording;
 use quorate_jepsen_style::check::{Checker, Verdict, named};
-use quorate_jepsen_style::history::read::read;
+use quorate_jepsen_style::history::read::{edn_value, read};
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Process, Value};
 use quorate_jepsen_style::model::counter;
-use quorate_jepsen_style::model::etcd::Etcd;
 use quorate_jepsen_style::model::lock::{Ends, Lock};
 
 const MAX: i64 = i64::MAX;
@@ -81,16 +81,6 @@ fn the_total_of_a_bank_can_exceed_64_bits() {
 }
 
 #[test]
-fn a_lease_can_outlast_the_clock() {
-    let lease = named("lease").unwrap();
-    let asked = [
-        ("grant", MAX.into(), MAX.into()),
-        ("alive", Value::Nil, true.into()),
-    ];
-    assert_eq!(verdict(lease.as_ref(), &asked), Verdict::Pass);
-}
-
-#[test]
 fn a_lock_grants_nothing_after_the_greatest_token() {
     let log = format!(
         "{{\"process\":1,\"type\":\"invoke\",\"f\":\"acquire\"}}
@@ -105,12 +95,17 @@ fn a_lock_grants_nothing_after_the_greatest_token() {
 }
 
 #[test]
-fn the_smallest_revision_is_never_reached() {
-    let answer = |revision: i64| Value::map([("revision".into(), revision.into())]);
-    let asked = Value::map([("key".into(), "a".into())]);
+fn extreme_revisions_do_not_pass() {
+    let edn = |text: &str| edn_value(text).unwrap();
     for revision in [MIN, MAX] {
-        let deleted = [("delete", asked.clone(), answer(revision))];
-        let checker = Linearizability::of(Etcd::default());
-        assert_eq!(verdict(&checker, &deleted), Verdict::Fail);
+        let request = edn(r#"{:request {:kv {:put {:key "a" :value "1"}}}}"#);
+        let header = format!("{{:cluster 7 :member 1 :term 1 :revision {revision}}}");
+        let history = history(&[
+            ("conditions", edn("{:revision 1}"), Value::Nil),
+            ("put", request, edn(&format!("[{header} {{:put nil}}]"))),
+        ]);
+        let recording = Recording::of(&history).unwrap();
+        assert_ne!(recording.judge().verdict, Verdict::Pass);
+        assert_eq!(recording.order().objects[0].order, []);
     }
 }

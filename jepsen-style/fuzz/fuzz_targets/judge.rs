@@ -12,20 +12,16 @@ use quorate_jepsen_style::check::linear::{Bounds, Linearizability, Partition};
 use quorate_jepsen_style::check::{Checker, Verdict, named, names};
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Pairing, Process, Value, read};
 use quorate_jepsen_style::model::lock::{Ends, Lock};
-use quorate_jepsen_style::model::{Model, counter, etcd, kv, map, queue, register, set};
+use quorate_jepsen_style::model::{Model, counter, kv, map, queue, register, set};
 
 /// The functions with their arguments and answers in EDN.
 const WORDS: &[(&str, &[&str])] = &[
     ("read", &["nil", "1", "2", "[1 2]", "\"12\"", "{1 2}"]),
     ("write", &["1", "2", "3"]),
     ("cas", &["[1 2]", "[2 1]", "true", "false", "[1]"]),
-    ("get", &["nil", "\"\"", "\"1\"", "{:key 1}", "{:revision 2 :kvs [{:key 1 :value 2 :mod 2}]}", "{:revision 1 :kvs []}"]),
-    ("put", &["1", "{:key 1 :value 2}", "{:revision 2}", "{:key 1 :value 3 :lease 7}", "{:revision 3 :prev {:key 1}}"]),
-    ("delete", &["{:key 1}", "{:key 0 :end 9}", "{:revision 3 :deleted 1}", "{:revision 2 :deleted 0}", "{:revision 3}"]),
-    ("txn", &["[[:w 1 1] [:r 1 nil]]", "[[:append 1 1] [:r 1 nil]]", "[[:r 1 [1]] [:append 1 2]]", "[[:r 1 [2 1]]]", "[[:w 1 2] [:r 2 1]]",
-        "{:compare [{:key 1 :target :mod :result := :operand 2}] :then [{:f :put :key 1 :value 1}] :else []}", "{:revision 3 :succeeded true}", "{:revision 2}"]),
-    ("lease-grant", &["{:lease 7}", "{:revision 2}", "7"]),
-    ("lease-revoke", &["{:lease 7}", "{:revision 3}"]),
+    ("get", &["nil", "\"\"", "\"1\""]),
+    ("put", &["\"1\"", "1"]),
+    ("txn", &["[[:w 1 1] [:r 1 nil]]", "[[:append 1 1] [:r 1 nil]]", "[[:r 1 [1]] [:append 1 2]]", "[[:r 1 [2 1]]]", "[[:w 1 2] [:r 2 1]]"]),
     ("append", &["\"1\"", "\"2\""]),
     ("add", &["1", "2", "-1", "9223372036854775807"]),
     ("remove", &["1", "2"]),
@@ -37,17 +33,11 @@ const WORDS: &[(&str, &[&str])] = &[
     ("acquire", &["1", "2", "nil"]),
     ("release", &["nil", "1"]),
     ("use", &["1", "2", "true", "false"]),
-    ("guarded", &["1", "2"]),
     ("transfer", &["{:from 1 :to 2 :amount 3}", "nil"]),
-    ("grant", &["1", "nil", "-1", "9223372036854775807"]),
-    ("keepalive", &["1", "0", "nil"]),
-    ("alive", &["true", "false", "nil"]),
     ("revoke", &["nil"]),
     ("mint", &["1", "2", "-1"]),
     ("redeem", &["1", "2"]),
     ("generate", &["1", "2", "nil"]),
-    ("watch", &["{:from 1 :to 2 :start 1}", "[1 [[:put 1 2 3]]]", "[[[:delete 1 nil 2 1]] 9]", "nil"]),
-    ("change", &["[[:put 1 2]]", "2", "[[:delete 1]]"]),
 ];
 
 /// Functions that belong to one model. The first byte chooses the group, so that some model can
@@ -56,8 +46,6 @@ const FAMILIES: &[&[&str]] = &[
     &["read", "write", "cas"],
     &["read", "write"],
     &["get", "put", "append"],
-    &["get", "put", "delete", "txn", "lease-grant", "lease-revoke"],
-    &["get", "put", "delete", "txn"],
     &["txn"],
     &["add", "remove", "contains", "read"],
     &["add", "read"],
@@ -65,12 +53,9 @@ const FAMILIES: &[&[&str]] = &[
     &["enqueue", "dequeue"],
     &["add", "increment", "read"],
     &["acquire", "release", "use"],
-    &["acquire", "release", "guarded"],
     &["transfer", "read"],
-    &["grant", "keepalive", "alive", "revoke"],
     &["mint", "redeem", "revoke"],
     &["generate"],
-    &["put", "delete", "watch", "change"],
 ];
 
 fn history(bytes: &[u8]) -> History {
@@ -141,7 +126,6 @@ fuzz_target!(|bytes: &[u8]| {
     judge(counter::Counter, &history);
     judge(Lock::ending(Ends::ByRelease), &history);
     judge(Lock::ending(Ends::ByExpiry), &history);
-    judge(etcd::Etcd::default(), &etcd::expiry::with_expiries(&history));
     for name in names() {
         // There is no guard, because the target looks for panics.
         let _ = named(name).expect("it is named").check(&history);

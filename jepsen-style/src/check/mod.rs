@@ -13,8 +13,6 @@
 //! | [`bank`], [`long_fork`] | snapshots: constant totals, and one order of writes for all readers |
 //! | [`monotonic`], [`session`] | monotonic reads, and the four session guarantees |
 //! | [`unique_ids`], [`token`] | unique ids, and join tokens with a limited number of uses |
-//! | [`watch`], [`watch_record`] | the guarantees of watches, and watches in a history |
-//! | [`lease`], [`lock`] | the ends of leases, and locks with fencing tokens |
 //! | [`stats`], [`unhandled`] | counts and latencies, and unexpected errors |
 //! | `latency`, `testing` | quantiles, and histories in tests |
 //!
@@ -29,9 +27,7 @@ pub mod compose;
 pub mod counter;
 pub mod cycles;
 mod latency;
-pub mod lease;
 pub mod linear;
-pub mod lock;
 pub mod long_fork;
 pub mod monotonic;
 pub mod named;
@@ -46,8 +42,6 @@ mod testing;
 pub mod token;
 pub mod unhandled;
 pub mod unique_ids;
-pub mod watch;
-pub mod watch_record;
 
 pub use compose::{Composition, guarded};
 pub use named::{example, named, names};

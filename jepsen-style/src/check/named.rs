@@ -1,14 +1,10 @@
 //! Checkers by name, for command lines and scenarios.
 
-use std::time::Duration;
-
 use super::Checker;
 use super::assumptions::SingleThreaded;
 use super::bank::{Bank, Overdraft};
 use super::counter::Counter;
 use super::cycles::{IsolationLevel, ListAppend, RwRegister};
-use super::lease::Leases;
-use super::lock::{FencedLock, Holders};
 use super::long_fork::LongFork;
 use super::monotonic::{MonotonicReads, Scope};
 use super::queue::TotalQueue;
@@ -19,19 +15,11 @@ use super::stats::Stats;
 use super::token::Tokens;
 use super::unhandled::UnhandledErrors;
 use super::unique_ids::UniqueIds;
-use super::watch_record::Watches;
 
 /// A name and its checker.
 type Entry = (&'static str, fn() -> Box<dyn Checker>);
 
 const STRICTEST: IsolationLevel = IsolationLevel::StrictSerializable;
-
-/// The default tolerances suit machines on one network. A test with better knowledge should set its
-/// own.
-const LEASES: Leases = Leases {
-    drift: Duration::from_millis(500),
-    delay: Duration::from_secs(5),
-};
 
 /// Every checker that needs no options.
 const CHECKERS: &[Entry] = &[
@@ -43,13 +31,7 @@ const CHECKERS: &[Entry] = &[
     }),
     ("counter", || Box::new(Counter)),
     ("etcd-api", || Box::new(EtcdApi)),
-    ("lease", || Box::new(LEASES)),
     ("list-append", || Box::new(ListAppend { level: STRICTEST })),
-    ("lock", || {
-        Box::new(FencedLock {
-            holders: Holders::MayOverlap,
-        })
-    }),
     ("long-fork", || Box::new(LongFork)),
     ("monotonic-reads", || {
         Box::new(MonotonicReads {
@@ -69,7 +51,6 @@ const CHECKERS: &[Entry] = &[
     ("token", || Box::new(Tokens)),
     ("unhandled-errors", || Box::new(UnhandledErrors::default())),
     ("unique-ids", || Box::new(UniqueIds)),
-    ("watch", || Box::new(Watches)),
 ];
 
 /// The names of all checkers.

@@ -183,3 +183,20 @@ impl fmt::Display for Operation {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::history::read::read;
+
+    #[test]
+    fn an_operation_precedes_only_those_that_begin_after_its_return() {
+        let events = "{:process 0 :type :invoke :f :read} {:process 1 :type :invoke :f :read}
+                      {:process 0 :type :ok :f :read} {:process 2 :type :invoke :f :read}";
+        let history = read(events.as_bytes(), None).unwrap();
+        let [first, overlapping, later] = history.operations() else {
+            panic!("three operations")
+        };
+        assert!(first.precedes(later));
+        assert!(!first.precedes(overlapping) && !overlapping.precedes(later));
+    }
+}

@@ -8,7 +8,6 @@
 //! | [`set`] | a set with add, remove, contains and read |
 //! | [`queue`] | a first-in-first-out queue |
 //! | [`counter`] | a counter with add and read |
-//! | [`etcd`] | etcd: keys with versions, transactions, revisions, leases |
 //! | [`lock`] | a lock with fencing tokens |
 //!
 //! Linearizability needs nothing but a [`Model`] of the system. A small one:
@@ -44,7 +43,6 @@
 //! ```
 
 pub mod counter;
-pub mod etcd;
 pub mod kv;
 pub mod lock;
 pub mod map;
@@ -121,19 +119,6 @@ pub trait Model: Send + Sync {
     fn decide(&self, calls: &[Timed<Self::Call>]) -> Option<Decision> {
         let _ = calls;
         None
-    }
-
-    /// An order that explains every answer of one object, if an algorithm finds it without a
-    /// search. It consists of [`Timed::operation`] of each call that took effect.
-    fn order(&self, calls: &[Timed<Self::Call>]) -> Option<Vec<u32>> {
-        let _ = calls;
-        None
-    }
-
-    /// Like [`Model::step`], for a state that is not needed afterwards. A model with a large state
-    /// can change it in place.
-    fn step_in_place(&self, state: Self::State, call: &Self::Call) -> Option<Self::State> {
-        self.step(&state, call)
     }
 
     /// Approximate number of heap bytes of `state`. The memory bound of a search counts them.

@@ -5,7 +5,7 @@
 //! at the same time. This module looks at one key at a time. It explains a failure that a checker
 //! has found, and finds none itself.
 
-use quorate_jepsen_style::history::{History, Operation, Outcome, Process, Value};
+use quorate_jepsen_style::history::{History, Operation, Outcome, Process};
 
 use super::words::plain;
 
@@ -31,10 +31,7 @@ pub(super) fn effects(operation: &Operation) -> Effects {
         "read" | "r" if is_ok && output.as_list().is_none() => {
             effects.reads.push((key, plain(output)));
         }
-        "get" if is_ok => match output.get("kvs") {
-            Some(found) => read_all(&mut effects, &key, found),
-            None => effects.reads.push((key, plain(output))),
-        },
+        "get" if is_ok => effects.reads.push((key, plain(output))),
         "write" | "w" | "put" => effects.writes.push((key, plain(input))),
         // It can answer that the value was another one.
         "cas" if output.as_bool() != Some(false) => {
@@ -45,7 +42,6 @@ pub(super) fn effects(operation: &Operation) -> Effects {
                 effects.writes.push((key, plain(to)));
             }
         }
-        "txn" => transaction(&mut effects, operation),
         _ => {}
     }
     effects
@@ -53,49 +49,8 @@ pub(super) fn effects(operation: &Operation) -> Effects {
 
 /// Whether [`effects`] knows all that an operation may have done.
 fn is_understood(operation: &Operation) -> bool {
-    let known = ["read", "r", "get", "write", "w", "put", "cas", "txn"];
+    let known = ["read", "r", "get", "write", "w", "put", "cas"];
     known.contains(&operation.function.as_str())
-}
-
-/// The keys that an answer of etcd shows. A single key that was asked for and is not there has no
-/// value.
-fn read_all(effects: &mut Effects, key: &str, found: &Value) {
-    let found = found.as_list().unwrap_or_default();
-    let part = |kv: &Value, name| kv.get(name).map(plain).unwrap_or_default();
-    let pairs = found.iter().map(|kv| (part(kv, "key"), part(kv, "value")));
-    effects.reads.extend(pairs);
-    if found.is_empty() && !key.is_empty() {
-        effects.reads.push((key.to_owned(), String::new()));
-    }
-}
-
-/// A transaction of etcd. Only the answer tells which branch ran. Without an answer the first
-/// branch may have run.
-fn transaction(effects: &mut Effects, operation: &Operation) {
-    let (input, output) = (&operation.input, &operation.output);
-    let list = |value: Option<&Value>| value.and_then(Value::as_list).unwrap_or_default().to_vec();
-    let succeeded = output.get("succeeded").and_then(Value::as_bool);
-    if succeeded != Some(false) {
-        for step in list(input.get("then")) {
-            let part = |name| step.get(name).map(plain).unwrap_or_default();
-            if part("f") == "put" {
-                effects.writes.push((part("key"), part("value")));
-            }
-        }
-    }
-    if succeeded == Some(true) {
-        for compare in list(input.get("compare")) {
-            let part = |name| compare.get(name).map(plain).unwrap_or_default();
-            if part("target") == "value" && part("result") == "=" {
-                effects.reads.push((part("key"), part("operand")));
-            }
-        }
-    }
-    for answer in list(output.get("responses")) {
-        if let Some(found) = answer.get("kvs") {
-            read_all(effects, "", found);
-        }
-    }
 }
 
 /// A read that no order of the writes of its key explains.

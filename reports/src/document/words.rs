@@ -2,8 +2,6 @@
 //!
 //! Histories come from many systems. A value without words of its own is written as EDN.
 
-use std::fmt::Write;
-
 use quorate_jepsen_style::history::{Operation, Outcome, Value};
 
 /// The text with control characters as escapes, including those that change the direction of
@@ -40,10 +38,7 @@ pub fn plain(value: &Value) -> String {
 #[must_use]
 pub fn asked(operation: &Operation) -> String {
     let (key, input) = (plain(&operation.key), &operation.input);
-    if let Some(then) = input.get("then") {
-        return transaction(input, then);
-    }
-    if let Some(said) = keyed(input) {
+    if let Some(said) = etcd_request(input) {
         return said;
     }
     if let Some(steps) = steps(input) {
@@ -91,46 +86,25 @@ fn pair(operation: &Operation, input: &Value) -> Option<String> {
     }
 }
 
-/// A key or a range of keys, as etcd's clients name it, with the value of a put.
-fn keyed(input: &Value) -> Option<String> {
-    let part = |name| input.get(name).map(plain).filter(|said| !said.is_empty());
-    let mut said = part("key")?;
-    for (before, name) in [(" to ", "end"), (" = ", "value"), (" with lease ", "lease")] {
-        if let Some(part) = part(name) {
-            said = said + before + &part;
-        }
-    }
-    Some(said)
+/// A put or a get in a recording of the etcd API. A call with options or with a user has no words,
+/// because they would hide what decides its response.
+fn etcd_request(input: &Value) -> Option<String> {
+    let request = input.get("request")?.get("kv")?;
+    let fields = request.get("put").or_else(|| request.get("get"))?;
+    let said = match (fields.as_map()?.len(), fields.get("keys")) {
+        (1, Some(keys)) => match (plain(keys.get("key")?), keys.get("end")) {
+            (key, Some(end)) => format!("{key} to {}", plain(end)),
+            (key, None) => key,
+        },
+        (2, None) => key_value(fields)?,
+        _ => return None,
+    };
+    input.get("login").is_none().then_some(said)
 }
 
-/// A transaction in etcd's way: conditions, and what is done if they hold.
-fn transaction(input: &Value, then: &Value) -> String {
-    let mut said = String::new();
-    for compare in list(input.get("compare")) {
-        let part = |name| compare.get(name).map(plain).unwrap_or_default();
-        let (key, target) = (part("key"), part("target"));
-        let target = match target.as_str() {
-            "value" | "" => String::new(),
-            other => format!("'s {other}"),
-        };
-        let (result, operand) = (part("result"), part("operand"));
-        let _ = write!(said, "if {key}{target} {result} {operand}, ");
-    }
-    let steps: Vec<String> = list(Some(then)).iter().map(step).collect();
-    said + &steps.join(", ")
-}
-
-fn step(step: &Value) -> String {
-    let part = |name| step.get(name).map(plain).unwrap_or_default();
-    let (function, key, value) = (part("f"), part("key"), part("value"));
-    match value.is_empty() {
-        true => format!("{function} {key}"),
-        false => format!("{function} {key} = {value}"),
-    }
-}
-
-fn list(value: Option<&Value>) -> &[Value] {
-    value.and_then(Value::as_list).unwrap_or_default()
+fn key_value(fields: &Value) -> Option<String> {
+    let (key, value) = (fields.get("key")?, fields.get("value")?);
+    Some(format!("{} = {}", plain(key), plain(value)))
 }
 
 /// The answer, or the reason why there is none. It is empty if the answer only says that the
@@ -141,8 +115,8 @@ pub fn answered(operation: &Operation) -> String {
     if operation.outcome != Outcome::Ok {
         return plain(operation.error());
     }
-    if let Some(revision) = output.get("revision") {
-        return etcd(output, revision);
+    if let Some(said) = etcd_request(&operation.input).and_then(|_| etcd_response(output)) {
+        return said;
     }
     if let Some(steps) = steps(output) {
         let reads = steps.iter().filter(|(function, ..)| *function == "read");
@@ -161,31 +135,20 @@ pub fn answered(operation: &Operation) -> String {
     }
 }
 
-/// An answer of etcd: what was found, and at which revision.
-fn etcd(output: &Value, revision: &Value) -> String {
-    let mut said: Vec<String> = Vec::new();
-    if let Some(succeeded) = output.get("succeeded").and_then(Value::as_bool) {
-        said.push(if succeeded { "done" } else { "not done" }.to_owned());
-    }
-    let inner = list(output.get("responses")).iter();
-    for answer in std::iter::once(output).chain(inner) {
-        let Some(found) = answer.get("kvs") else {
-            continue;
-        };
-        let found = list(Some(found));
-        said.extend(found.iter().map(|kv| {
-            let part = |name| kv.get(name).map(plain).unwrap_or_default();
-            format!("{} = {}", part("key"), part("value"))
-        }));
-        if found.is_empty() {
-            said.push("nothing".to_owned());
+/// The response to an [`etcd_request`]: the keys that a get has found, and the revision.
+fn etcd_response(output: &Value) -> Option<String> {
+    let [header, body] = output.as_list()? else {
+        return None;
+    };
+    let revision = format!("revision {}", header.get("revision")?);
+    Some(match body.get("get").map(|found| found.get("kvs")) {
+        None => revision,
+        Some(None) => format!("nothing ({revision})"),
+        Some(Some(found)) => {
+            let pairs: Option<Vec<String>> = found.as_list()?.iter().map(key_value).collect();
+            format!("{} ({revision})", pairs?.join(", "))
         }
-    }
-    let revision = format!("revision {}", plain(revision));
-    match said.is_empty() {
-        true => revision,
-        false => format!("{} ({revision})", said.join(", ")),
-    }
+    })
 }
 
 #[cfg(test)]
@@ -205,29 +168,27 @@ mod tests {
     fn operations_of_several_systems_are_said_in_words() {
         let table = [
             (
-                r#"{"process":0,"type":"invoke","f":"put","key":"a","value":1}
-                   {"process":0,"type":"ok","f":"put","key":"a","value":{"revision":2}}"#,
+                r#"{"process":0,"type":"invoke","f":"put","value":{"request":{"kv":{"put":{"key":"a","value":"1"}}}}}
+                   {"process":0,"type":"ok","f":"put","value":[{"revision":2},{"put":null}]}"#,
                 ("a = 1", "revision 2"),
             ),
             (
-                r#"{"process":1,"type":"invoke","f":"get","key":"a"}
-                   {"process":1,"type":"ok","f":"get","key":"a","value":{"revision":2,"kvs":[{"key":"a","value":"1","mod":2}]}}"#,
+                r#"{"process":0,"type":"invoke","f":"get","value":{"request":{"kv":{"get":{"keys":{"key":"a"}}}}}}
+                   {"process":0,"type":"ok","f":"get","value":[{"revision":2},{"get":{"kvs":[{"key":"a","value":"1"}]}}]}"#,
                 ("a", "a = 1 (revision 2)"),
             ),
             (
-                r#"{"process":1,"type":"invoke","f":"get","value":{"key":"a","end":"c"}}
-                   {"process":1,"type":"ok","f":"get","value":{"revision":2,"kvs":[]}}"#,
+                r#"{"process":0,"type":"invoke","f":"get","value":{"request":{"kv":{"get":{"keys":{"key":"a","end":"c"}}}}}}
+                   {"process":0,"type":"ok","f":"get","value":[{"revision":2},{"get":{}}]}"#,
                 ("a to c", "nothing (revision 2)"),
             ),
             (
-                r#"{"process":0,"type":"invoke","f":"put","value":{"key":"a","value":"1","lease":7}}
-                   {"process":0,"type":"ok","f":"put","value":{"revision":2}}"#,
-                ("a = 1 with lease 7", "revision 2"),
-            ),
-            (
-                r#"{"process":2,"type":"invoke","f":"txn","value":{"compare":[{"key":"a","target":"value","result":"=","operand":1}],"then":[{"f":"put","key":"a","value":2},{"f":"get","key":"b"}],"else":[]}}
-                   {"process":2,"type":"ok","f":"txn","value":{"revision":3,"succeeded":true,"responses":[{},{"kvs":[{"key":"b","value":"7"}]}]}}"#,
-                ("if a = 1, put a = 2, get b", "done, b = 7 (revision 3)"),
+                r#"{"process":0,"type":"invoke","f":"put","value":{"request":{"kv":{"put":{"key":"a","lease":7}}}}}
+                   {"process":0,"type":"ok","f":"put","value":[{"revision":2},{"put":null}]}"#,
+                (
+                    r#"{"request" {"kv" {"put" {"key" "a", "lease" 7}}}}"#,
+                    r#"[{"revision" 2} {"put" nil}]"#,
+                ),
             ),
             (
                 "{:process 0 :type :invoke :f :txn :value [[:append :x 1] [:r :y nil]]}\n{:process 0 :type :ok :f :txn :value [[:append :x 1] [:r :y [2 3]]]}",

@@ -135,7 +135,7 @@ fn without_time_every_checker_reports_unknown() {
     let good = file("no_time.jsonl", GOOD);
     for model in [
         "register",
-        "etcd",
+        "etcd-api",
         "list-append",
         "rw-register",
         "set",

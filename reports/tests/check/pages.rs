@@ -84,14 +84,26 @@ fn a_page_has_the_states_of_the_model_and_the_command() {
     assert_eq!(parts, [(1, Part::Against), (2, Part::Wrong)]);
 }
 
-/// A model that describes only the keys of a request tells its state before each request.
+/// The order of the etcd API describes only the keys of a request, before and after that request.
 #[test]
-fn an_expiry_of_a_lease_is_no_operation_of_the_page() {
-    let passing = document("etcd", &history("etcd.pass.lease-ran-out.jsonl"));
-    let operations = passing.operations.unwrap();
-    let order = passing.order.unwrap();
-    assert_eq!(order.sequence.len(), operations.len());
-    assert_eq!(order.before.len(), order.sequence.len());
+fn the_page_of_a_saved_scenario_has_the_keys_of_the_model() {
+    let saved = include_str!("../../../jepsen-style/tests/stories/etcd-api/pass.-.calm-run.jsonl");
+    let fault = "\n{\"process\":\"nemesis\",\"type\":\"info\",\"f\":\"pause\"}\n";
+    for text in [saved, &saved.replacen('\n', fault, 1)] {
+        let file = scratch("scenario.jsonl");
+        std::fs::write(&file, text).unwrap();
+        let passing = document("etcd-api", file.to_str().unwrap());
+        assert_eq!(passing.run.verdict, Verdict::Pass);
+        let (operations, order) = (passing.operations.unwrap(), passing.order.unwrap());
+        assert_eq!(order.before.len(), order.sequence.len());
+        let put = operations.say(order.sequence[1] as usize);
+        assert_eq!(put, "put mark = v0000002 → revision 2");
+        let states = [order.before[1], order.state[1]].map(|state| &order.states[state as usize]);
+        assert_eq!(
+            states,
+            ["no key at revision 1", "mark = v0000002 at revision 2"]
+        );
+    }
 }
 
 #[test]

@@ -318,11 +318,6 @@ impl<M: Model> Linearizability<M> {
     /// Returns an order of the operations before the last return of `plan`, and the states in which
     /// the last call was tried. `good` is the prefix that ends just before that return.
     fn placed(&self, plan: &Plan<M::Call>, good: &CallsByObject<M::Call>) -> Placed<M::Call> {
-        if let [calls] = good.as_slice()
-            && self.model.order(calls).is_some()
-        {
-            return self.placed_before(plan, good);
-        }
         // A search without lookahead usually reaches the last return but may take very long. A
         // search with lookahead ends sooner and may stop before the last return.
         let bounds = Bounds::generous().within(std::time::Duration::from_secs(2));
@@ -377,7 +372,7 @@ impl<M: Model> Linearizability<M> {
             let state = before
                 .map(|(_, call)| call)
                 .try_fold(self.model.init(), |state, call| {
-                    self.model.step_in_place(state, call)
+                    self.model.step(&state, call)
                 });
             placed.states = state
                 .iter()

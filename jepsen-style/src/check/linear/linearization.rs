@@ -195,7 +195,7 @@ impl<M: Model> Linearizability<M> {
             deadline::look();
             let before = states.number(self.model.describe_for(&state, &call));
             // Every call of an order can be applied.
-            let Some(after) = self.model.step_in_place(state, &call) else {
+            let Some(after) = self.model.step(&state, &call) else {
                 break;
             };
             state = after;

@@ -19,8 +19,8 @@
 //! 1. Failed operations are dropped, because they did not happen. The model reads the others, and
 //!    they are split by object ([`Model::object`]). A history is linearizable exactly if the
 //!    history of each object is.
-//! 2. The model may decide an object without a search ([`Model::decide`]). Algorithms in O(n log n)
-//!    exist for unique values and for answers that carry revisions.
+//! 2. The model may decide an object without a search ([`Model::decide`]). A register with unique
+//!    values takes O(n log n).
 //! 3. Every other object is searched, several at a time on several threads.
 //! 4. Bisection finds the shortest prefix of a failing history that fails too. This works because
 //!    every prefix of a linearizable history is linearizable. That prefix is then explained.
@@ -152,11 +152,6 @@ impl<M: Model> Linearizability<M> {
         objects: &[Vec<Timed<M::Call>>],
         bounds: &Bounds,
     ) -> Option<Result<Order<M::Call>, Exhausted>> {
-        if let [calls] = objects
-            && let Some(order) = self.model.order(calls)
-        {
-            return Some(Ok(with_calls(&order, calls)));
-        }
         let plan = plan::Plan::new(&self.model, objects);
         let bounds = bounds.afresh();
         match search::search(&self.model, &plan, Lookahead::On, &bounds, bounds::now()) {
@@ -209,15 +204,6 @@ const NIL: &Value = &Value::Nil;
 
 /// An order, as operations with their calls.
 type Order<C> = Vec<(u32, C)>;
-
-/// Adds to the operations of `order` their calls. `calls` are in the order of operations.
-fn with_calls<C: Clone>(order: &[u32], calls: &[Timed<C>]) -> Vec<(u32, C)> {
-    let with_call = |operation: &u32| {
-        let place = calls.binary_search_by_key(operation, |timed| timed.operation);
-        Some((*operation, calls[place.ok()?].call.clone()))
-    };
-    order.iter().filter_map(with_call).collect()
-}
 
 /// The calls of each object, in the order of their invocations.
 struct Objects<'a, C> {

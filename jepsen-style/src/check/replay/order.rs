@@ -70,7 +70,9 @@ impl Step {
         Some(Self {
             operation,
             keys,
-            before: header.revision - i64::from(writes::has_written(response)),
+            before: header
+                .revision
+                .saturating_sub(writes::has_written(response).into()),
             after: header.revision,
         })
     }

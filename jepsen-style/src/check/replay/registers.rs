@@ -57,7 +57,8 @@ fn registers(recording: &Recording) -> BTreeSet<&str> {
     for call in recording.calls.iter().filter(|call| call.may_act()) {
         match &call.request {
             Request::Kv(Op::Put(put)) if is_plain(put) => {
-                if !values.entry(&put.key).or_default().insert(&put.value) {
+                let is_new = values.entry(&put.key).or_default().insert(&put.value);
+                if !is_new {
                     others.push(Keys::one(&put.key));
                 }
             }

@@ -1,7 +1,6 @@
 //! The `check` command judges recorded histories: `check --model cas-register run/*.jsonl`.
 
 mod args;
-mod expiries;
 mod judge;
 mod models;
 mod progress;

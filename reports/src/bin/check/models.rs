@@ -2,13 +2,12 @@
 //! names all other checkers.
 
 use quorate_jepsen_style::check::linear::{Bounds, Linearizability, Linearization, Partition};
+use quorate_jepsen_style::check::replay::{EtcdApi, Recording};
 use quorate_jepsen_style::check::{Report, Verdict, guarded, named, names};
 use quorate_jepsen_style::deadline;
-use quorate_jepsen_style::history::{History, Value};
+use quorate_jepsen_style::history::{History, Process, Value};
 use quorate_jepsen_style::model::lock::{Ends, Lock};
-use quorate_jepsen_style::model::{Model, counter, etcd, kv, map, queue, register, set};
-
-use crate::expiries;
+use quorate_jepsen_style::model::{Model, counter, kv, map, queue, register, set};
 
 /// Options for judging.
 #[derive(Clone)]
@@ -60,16 +59,11 @@ const TABLE: &[(&str, Judging)] = &[
     ("linear-counter", |history, settings| {
         linear(counter::Counter, history, settings)
     }),
-    ("linear-lock", |history, settings| {
+    ("lock", |history, settings| {
         linear(Lock::ending(Ends::ByRelease), history, settings)
     }),
-    ("linear-expiring-lock", |history, settings| {
+    ("expiring-lock", |history, settings| {
         linear(Lock::ending(Ends::ByExpiry), history, settings)
-    }),
-    ("etcd", |history, settings| {
-        let extended = etcd::expiry::with_expiries(history);
-        let judged = linear(etcd::Etcd::default(), &extended, settings);
-        expiries::without(judged, history, &extended)
     }),
 ];
 
@@ -88,6 +82,9 @@ pub(crate) fn find(name: &str) -> Option<Judge> {
     if let Some((_, judge)) = TABLE.iter().find(|(known, _)| *known == name) {
         return Some(Box::new(judge));
     }
+    if name == "etcd-api" {
+        return Some(Box::new(etcd_api));
+    }
     let checker = named(name)?;
     Some(Box::new(move |history: &History, _: &Settings| Judged {
         report: guarded(checker.as_ref(), history),
@@ -104,6 +101,27 @@ pub(crate) fn help() -> String {
          list-append:snapshot-isolation)",
         names.join(", ")
     )
+}
+
+/// Judges a recording of the etcd API. Its order comes from the revisions, without a search.
+fn etcd_api(history: &History, settings: &Settings) -> Judged {
+    let report = guarded(&EtcdApi, history);
+    let order = || {
+        let mut found = Recording::of(history).ok()?.order();
+        // A recording numbers only the operations of clients.
+        let is_call = |index: &usize| history.operations()[*index].process != Process::Nemesis;
+        let calls = Vec::from_iter((0..history.len()).filter(is_call));
+        for placed in found.objects.iter_mut().flat_map(|one| &mut one.order) {
+            placed.operation = calls[placed.operation];
+        }
+        Some(found)
+    };
+    // The verdict is unknown if the replay has panicked, and the order needs the same replay.
+    let has_order = settings.has_order && report.verdict != Verdict::Unknown;
+    Judged {
+        order: has_order.then(order).flatten(),
+        report,
+    }
 }
 
 fn linear<M: Model>(model: M, history: &History, settings: &Settings) -> Judged {
