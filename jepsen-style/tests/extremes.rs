@@ -11,7 +11,6 @@ use quorate_jepsen_style::check::replay::Recording;
 use quorate_jepsen_style::check::{Checker, Verdict, named};
 use quorate_jepsen_style::history::read::{edn_value, read};
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Process, Value};
-use quorate_jepsen_style::model::counter;
 use quorate_jepsen_style::model::lock::{Ends, Lock};
 
 const MAX: i64 = i64::MAX;
@@ -52,17 +51,14 @@ fn shows(answer: impl Into<Value>) -> (&'static str, Value, Value) {
 
 #[test]
 fn a_counter_can_exceed_64_bits() {
-    let model = Linearizability::of(counter::Counter);
-    for checker in [named("counter").unwrap().as_ref(), &model as &dyn Checker] {
-        let there_and_back = [add(MAX), add(MAX), add(-MAX), shows(MAX)];
-        assert_eq!(verdict(checker, &there_and_back), Verdict::Pass);
-        let lost = [add(MAX), add(MAX), shows(MAX)];
-        assert_eq!(verdict(checker, &lost), Verdict::Fail);
-        let wrapped = [add(MAX), add(1), shows(MIN)];
-        assert_eq!(verdict(checker, &wrapped), Verdict::Fail);
-    }
-    let negated = [("decrement", MIN.into(), Value::Nil)];
-    assert_eq!(verdict(&model, &negated), Verdict::Unknown);
+    let counter = named("counter").unwrap();
+    let checker = counter.as_ref();
+    let there_and_back = [add(MAX), add(MAX), add(-MAX), shows(MAX)];
+    assert_eq!(verdict(checker, &there_and_back), Verdict::Pass);
+    let lost = [add(MAX), add(MAX), shows(MAX)];
+    assert_eq!(verdict(checker, &lost), Verdict::Fail);
+    let wrapped = [add(MAX), add(1), shows(MIN)];
+    assert_eq!(verdict(checker, &wrapped), Verdict::Fail);
 }
 
 #[test]

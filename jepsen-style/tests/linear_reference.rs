@@ -19,7 +19,7 @@ use quorate_jepsen_style::history::{
     History, Moment, Name, Operation, Outcome, Process, Value, read,
 };
 use quorate_jepsen_style::model::lock::{Ends, Lock};
-use quorate_jepsen_style::model::{Model, counter, kv, map, queue, register, set};
+use quorate_jepsen_style::model::{Model, kv, map, register};
 
 /// A function that a test calls, with the answers that it may get, in EDN.
 struct Question {
@@ -494,6 +494,51 @@ macro_rules! compare_with_reference {
     )* };
 }
 
+/// A model as a user writes it: a list of numbers that serves as a set, a queue or a counter. It
+/// has no special algorithm, so every history is searched.
+#[derive(Clone)]
+struct Numbers;
+
+impl Model for Numbers {
+    type State = Vec<i64>;
+    /// The function, its argument, and its response unless the outcome is unknown.
+    type Call = (Name, i64, Option<Value>);
+
+    fn init(&self) -> Vec<i64> {
+        Vec::new()
+    }
+
+    fn call(&self, operation: &Operation) -> Result<Option<Self::Call>, String> {
+        let argument = operation.input.as_integer().unwrap_or_default();
+        let response = operation.is_ok().then(|| operation.output.clone());
+        let call = (operation.function.clone(), argument, response);
+        Ok((operation.is_ok() || !self.is_read_only(&call)).then_some(call))
+    }
+
+    fn step(&self, state: &Vec<i64>, call: &Self::Call) -> Option<Vec<i64>> {
+        let (function, number, response) = call;
+        let (mut after, mut expected) = (state.clone(), Value::Nil);
+        match function.as_str() {
+            "add" if state.contains(number) => {}
+            "add" => after.insert(state.partition_point(|one| one < number), *number),
+            "remove" => after.retain(|one| one != number),
+            "contains" => expected = state.contains(number).into(),
+            "read" => expected = Value::list(state.iter().copied().map(Value::from)),
+            "enqueue" => after.push(*number),
+            "dequeue" => expected = (!after.is_empty()).then(|| after.remove(0)).into(),
+            "increase" => after = vec![state.iter().sum::<i64>() + number],
+            "sum" => expected = state.iter().sum::<i64>().into(),
+            other => panic!("no question has the function {other}"),
+        }
+        let is_right = response.as_ref().is_none_or(|got| *got == expected);
+        is_right.then_some(after)
+    }
+
+    fn is_read_only(&self, (function, ..): &Self::Call) -> bool {
+        matches!(function.as_str(), "contains" | "read" | "sum")
+    }
+}
+
 compare_with_reference! {
     cas_register: register::CasRegister::default(), &[
         ask("read", "nil", &["nil", "1", "2", "3"]),
@@ -534,21 +579,21 @@ compare_with_reference! {
         ask("txn", "[[:w :x 1] [:w :y 1]]", &["[[:w :x 1] [:w :y 1]]"]),
         ask("txn", "[[:r :x nil] [:w :y 2]]", &["[[:r :x 1] [:w :y 2]]", "[[:r :x nil] [:w :y 2]]"]),
     ];
-    set_of_unique_adds: set::Set, &[
+    set_of_unique_adds: Numbers, &[
         ask("add", "1", &["nil"]),
         ask("add", "2", &["nil"]),
         ask("add", "3", &["nil"]),
         ask("read", "nil", &["[]", "[1]", "[2]", "[1 2]", "[1 2 3]", "[3]"]),
         ask("read", "nil", &["[1 2 3]", "[1 3]", "[2 3]", "[1]", "[]"]),
     ];
-    plain_set: set::Set, &[
+    plain_set: Numbers, &[
         ask("add", "1", &["nil"]),
         ask("remove", "1", &["nil"]),
         ask("contains", "1", &["true", "false"]),
         ask("add", "2", &["nil"]),
         ask("read", "nil", &["[]", "[1]", "[2]", "[1 2]"]),
     ];
-    fifo_queue: queue::Queue, &[
+    fifo_queue: Numbers, &[
         ask("enqueue", "1", &["nil"]),
         ask("enqueue", "2", &["nil"]),
         ask("enqueue", "3", &["nil"]),
@@ -557,15 +602,15 @@ compare_with_reference! {
         ask("dequeue", "nil", &["nil", "1", "2", "3"]),
         ask("dequeue", "nil", &["2", "3", "1", "nil"]),
     ];
-    counter_of_ones: counter::Counter, &[
-        ask("increment", "nil", &["nil"]),
-        ask("read", "nil", &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"]),
-        ask("read", "nil", &["1", "2", "0", "3", "4", "5", "6"]),
+    counter_of_ones: Numbers, &[
+        ask("increase", "1", &["nil"]),
+        ask("sum", "nil", &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"]),
+        ask("sum", "nil", &["1", "2", "0", "3", "4", "5", "6"]),
     ];
-    any_counter: counter::Counter, &[
-        ask("add", "2", &["nil"]),
-        ask("decrement", "nil", &["nil"]),
-        ask("read", "nil", &["0", "1", "2", "3", "-1", "4", "-2"]),
+    any_counter: Numbers, &[
+        ask("increase", "2", &["nil"]),
+        ask("increase", "-1", &["nil"]),
+        ask("sum", "nil", &["0", "1", "2", "3", "-1", "4", "-2"]),
     ];
     held_lock: Lock::ending(Ends::ByRelease), &[
         ask("acquire", "nil", &["1", "2", "3"]),

@@ -12,7 +12,7 @@ use quorate_jepsen_style::check::linear::{Bounds, Linearizability, Partition};
 use quorate_jepsen_style::check::{Checker, Verdict, named, names};
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Pairing, Process, Value, read};
 use quorate_jepsen_style::model::lock::{Ends, Lock};
-use quorate_jepsen_style::model::{Model, counter, kv, map, queue, register, set};
+use quorate_jepsen_style::model::{Model, kv, map, register};
 
 /// The functions with their arguments and answers in EDN.
 const WORDS: &[(&str, &[&str])] = &[
@@ -24,19 +24,13 @@ const WORDS: &[(&str, &[&str])] = &[
     ("txn", &["[[:w 1 1] [:r 1 nil]]", "[[:append 1 1] [:r 1 nil]]", "[[:r 1 [1]] [:append 1 2]]", "[[:r 1 [2 1]]]", "[[:w 1 2] [:r 2 1]]"]),
     ("append", &["\"1\"", "\"2\""]),
     ("add", &["1", "2", "-1", "9223372036854775807"]),
-    ("remove", &["1", "2"]),
-    ("contains", &["1", "true", "false"]),
     ("enqueue", &["1", "2", "nil"]),
     ("dequeue", &["nil", "1", "2"]),
     ("drain", &["[]", "[1 2]", "1"]),
-    ("increment", &["nil", "3"]),
     ("acquire", &["1", "2", "nil"]),
     ("release", &["nil", "1"]),
     ("use", &["1", "2", "true", "false"]),
     ("transfer", &["{:from 1 :to 2 :amount 3}", "nil"]),
-    ("revoke", &["nil"]),
-    ("mint", &["1", "2", "-1"]),
-    ("redeem", &["1", "2"]),
     ("generate", &["1", "2", "nil"]),
 ];
 
@@ -47,14 +41,11 @@ const FAMILIES: &[&[&str]] = &[
     &["read", "write"],
     &["get", "put", "append"],
     &["txn"],
-    &["add", "remove", "contains", "read"],
     &["add", "read"],
     &["enqueue", "dequeue", "drain"],
     &["enqueue", "dequeue"],
-    &["add", "increment", "read"],
     &["acquire", "release", "use"],
     &["transfer", "read"],
-    &["mint", "redeem", "revoke"],
     &["generate"],
 ];
 
@@ -121,9 +112,6 @@ fuzz_target!(|bytes: &[u8]| {
     judge(register::CasRegister::default(), &history);
     judge(kv::KeyValue, &history);
     judge(map::MultiKeyMap, &history);
-    judge(set::Set, &history);
-    judge(queue::Queue, &history);
-    judge(counter::Counter, &history);
     judge(Lock::ending(Ends::ByRelease), &history);
     judge(Lock::ending(Ends::ByExpiry), &history);
     for name in names() {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Checker, Report};
-use crate::history::{History, Outcome, Process, Value};
+use crate::history::{History, Process};
 
 /// Each process has one open operation at a time, and no operation ends before it begins.
 #[derive(Clone, Copy, Debug)]
@@ -34,72 +34,6 @@ impl Checker for SingleThreaded {
             }
         }
         Report::pass()
-    }
-}
-
-/// No value is written twice to one key, so a read tells which write it saw. Failed operations
-/// wrote nothing.
-#[derive(Clone, Debug)]
-pub struct UniqueWrites {
-    /// The functions that write their argument.
-    pub functions: Vec<String>,
-}
-
-impl Checker for UniqueWrites {
-    fn check(&self, history: &History) -> Report {
-        let mut written: BTreeMap<(&Value, &Value), u32> = BTreeMap::new();
-        for operation in history
-            .clients()
-            .filter(|operation| operation.outcome != Outcome::Failed)
-        {
-            if !self
-                .functions
-                .iter()
-                .any(|function| function == operation.function.as_str())
-            {
-                continue;
-            }
-            if let Some(before) =
-                written.insert((&operation.key, &operation.input), operation.invoked.order)
-            {
-                return Report::unknown(format!(
-                    "the value was written before, at event {before}: {operation}"
-                ));
-            }
-        }
-        Report::pass().with("writes", written.len())
-    }
-}
-
-/// Clock readings agree with the order of events. Checkers of leases and latencies use the clock.
-#[derive(Clone, Copy, Debug)]
-pub struct ClockFollowsOrder;
-
-impl Checker for ClockFollowsOrder {
-    fn check(&self, history: &History) -> Report {
-        let ends = history
-            .operations()
-            .iter()
-            .filter_map(|operation| operation.ended);
-        let begins = history
-            .operations()
-            .iter()
-            .map(|operation| operation.invoked);
-        let mut moments: Vec<_> = begins.chain(ends).collect();
-        moments.sort_unstable();
-        match moments
-            .windows(2)
-            .find(|pair| pair[1].nanoseconds < pair[0].nanoseconds)
-        {
-            Some(pair) => Report::unknown(format!(
-                "the clock goes back from {} ns at event {} to {} ns at event {}",
-                pair[0].nanoseconds, pair[0].order, pair[1].nanoseconds, pair[1].order
-            )),
-            None if moments.iter().all(|moment| moment.nanoseconds == 0) => {
-                Report::unknown("the history has no clock readings")
-            }
-            None => Report::pass(),
-        }
     }
 }
 
@@ -131,9 +65,9 @@ impl Checker for Substance {
 #[cfg(test)]
 mod tests {
     use super::super::Verdict;
-    use super::super::testing::{failed, history, ok, on};
+    use super::super::testing::{history, ok};
     use super::*;
-    use crate::history::{Moment, Operation};
+    use crate::history::{Operation, Value};
 
     fn read(process: u32, span: (u32, u32)) -> Operation {
         ok(process, span, "read", Value::Nil, 1)
@@ -151,60 +85,6 @@ mod tests {
         );
         assert_eq!(
             verdict([read(0, (1, 0)), read(0, (2, 3))]),
-            Verdict::Unknown
-        );
-    }
-
-    #[test]
-    fn a_value_may_be_written_again_elsewhere_or_after_a_failure() {
-        let checker = UniqueWrites {
-            functions: vec!["write".to_owned()],
-        };
-        let write = |key: &str, at: u32| on(key, ok(0, (at, at + 1), "write", 1, 1));
-        assert_eq!(
-            checker
-                .check(&history([write("x", 0), write("y", 2)]))
-                .verdict,
-            Verdict::Pass
-        );
-        assert_eq!(
-            checker
-                .check(&history([write("x", 0), write("x", 2)]))
-                .verdict,
-            Verdict::Unknown
-        );
-        let refused = on("x", failed(0, (0, 1), "write", 1));
-        assert_eq!(
-            checker.check(&history([refused, write("x", 2)])).verdict,
-            Verdict::Pass
-        );
-    }
-
-    #[test]
-    fn a_clock_that_goes_back_is_noticed() {
-        let good = read(0, (1, 2));
-        assert_eq!(
-            ClockFollowsOrder.check(&history([good.clone()])).verdict,
-            Verdict::Pass
-        );
-        let back = Operation {
-            ended: Some(Moment {
-                order: 2,
-                nanoseconds: 5,
-            }),
-            ..good.clone()
-        };
-        assert_eq!(
-            ClockFollowsOrder.check(&history([back])).verdict,
-            Verdict::Unknown
-        );
-        let none = Operation {
-            invoked: Moment::at(1),
-            ended: Some(Moment::at(2)),
-            ..good
-        };
-        assert_eq!(
-            ClockFollowsOrder.check(&history([none])).verdict,
             Verdict::Unknown
         );
     }

@@ -11,8 +11,7 @@
 //! | [`replay`] | the whole etcd API: every field of every response, event and error |
 //! | [`set`], [`queue`], [`counter`] | nothing that was added is lost |
 //! | [`bank`], [`long_fork`] | snapshots: constant totals, and one order of writes for all readers |
-//! | [`monotonic`], [`session`] | monotonic reads, and the four session guarantees |
-//! | [`unique_ids`], [`token`] | unique ids, and join tokens with a limited number of uses |
+//! | [`unique_ids`] | no id is given twice |
 //! | [`stats`], [`unhandled`] | counts and latencies, and unexpected errors |
 //! | `latency`, `testing` | quantiles, and histories in tests |
 //!
@@ -29,17 +28,14 @@ pub mod cycles;
 mod latency;
 pub mod linear;
 pub mod long_fork;
-pub mod monotonic;
 pub mod named;
 pub mod queue;
 pub mod replay;
 pub mod report;
-pub mod session;
 pub mod set;
 pub mod stats;
 #[cfg(test)]
 mod testing;
-pub mod token;
 pub mod unhandled;
 pub mod unique_ids;
 

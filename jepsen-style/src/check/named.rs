@@ -6,13 +6,10 @@ use super::bank::{Bank, Overdraft};
 use super::counter::Counter;
 use super::cycles::{IsolationLevel, ListAppend, RwRegister};
 use super::long_fork::LongFork;
-use super::monotonic::{MonotonicReads, Scope};
 use super::queue::TotalQueue;
 use super::replay::EtcdApi;
-use super::session::SessionGuarantees;
 use super::set::{SetFull, Staleness};
 use super::stats::Stats;
-use super::token::Tokens;
 use super::unhandled::UnhandledErrors;
 use super::unique_ids::UniqueIds;
 
@@ -33,14 +30,8 @@ const CHECKERS: &[Entry] = &[
     ("etcd-api", || Box::new(EtcdApi)),
     ("list-append", || Box::new(ListAppend { level: STRICTEST })),
     ("long-fork", || Box::new(LongFork)),
-    ("monotonic-reads", || {
-        Box::new(MonotonicReads {
-            scope: Scope::RealTime,
-        })
-    }),
     ("queue", || Box::new(TotalQueue)),
     ("rw-register", || Box::new(RwRegister { level: STRICTEST })),
-    ("session", || Box::new(SessionGuarantees)),
     ("set", || {
         Box::new(SetFull {
             staleness: Staleness::Forbidden,
@@ -48,7 +39,6 @@ const CHECKERS: &[Entry] = &[
     }),
     ("single-threaded", || Box::new(SingleThreaded)),
     ("stats", || Box::new(Stats)),
-    ("token", || Box::new(Tokens)),
     ("unhandled-errors", || Box::new(UnhandledErrors::default())),
     ("unique-ids", || Box::new(UniqueIds)),
 ];

@@ -85,14 +85,6 @@ pub(super) fn unknown(
     )
 }
 
-/// Sets the key of an operation.
-pub(super) fn on(key: impl Into<Value>, operation: Operation) -> Operation {
-    Operation {
-        key: key.into(),
-        ..operation
-    }
-}
-
 /// A list of integers.
 pub(super) fn numbers(numbers: &[i64]) -> Value {
     Value::list(numbers.iter().map(|number| Value::from(*number)))

@@ -5,9 +5,6 @@
 //! | [`register`] | one value with read, write and compare-and-set |
 //! | [`kv`] | keys with string values: get, put, append |
 //! | [`map`] | transactions over several keys |
-//! | [`set`] | a set with add, remove, contains and read |
-//! | [`queue`] | a first-in-first-out queue |
-//! | [`counter`] | a counter with add and read |
 //! | [`lock`] | a lock with fencing tokens |
 //!
 //! Linearizability needs nothing but a [`Model`] of the system. A small one:
@@ -42,13 +39,10 @@
 //! assert_eq!(report.verdict, Verdict::Fail);
 //! ```
 
-pub mod counter;
 pub mod kv;
 pub mod lock;
 pub mod map;
-pub mod queue;
 pub mod register;
-pub mod set;
 
 use std::hash::Hash;
 
@@ -140,9 +134,6 @@ pub trait Model: Send + Sync {
         self.describe(state)
     }
 }
-
-/// Sets and queues with more elements are described by their size.
-const ELEMENTS_SHOWN: usize = 20;
 
 /// A call with its times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

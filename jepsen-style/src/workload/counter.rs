@@ -1,9 +1,8 @@
 //! Adds one to a counter, and reads it.
 
 use super::Workload;
-use crate::check::linear::Linearizability;
+use crate::check::counter::Counter;
 use crate::generator::{Ask, each, forever, mix};
-use crate::model::counter::Counter;
 
 /// The workload.
 pub fn counter() -> Workload {
@@ -13,6 +12,6 @@ pub fn counter() -> Workload {
         name: "counter",
         generator: Box::new(mix(vec![(1, Box::new(add)), (1, Box::new(read))])),
         last: Box::new(each([Ask::new("read")])),
-        checker: Box::new(Linearizability::of(Counter)),
+        checker: Box::new(Counter),
     }
 }

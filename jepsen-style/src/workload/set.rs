@@ -1,10 +1,9 @@
-//! Adds elements to one set and reads them at the end. Every element whose addition was answered
+//! Adds elements to one set and reads them at the end. Every element whose addition has succeeded
 //! must be there.
 
 use super::Workload;
-use crate::check::linear::Linearizability;
+use crate::check::set::{SetFull, Staleness};
 use crate::generator::{Ask, Unique, each, forever, from_fn, mix};
-use crate::model::set::Set;
 
 /// The workload, with ten additions for each read.
 pub fn set() -> Workload {
@@ -15,6 +14,8 @@ pub fn set() -> Workload {
         name: "set",
         generator: Box::new(mix(vec![(10, Box::new(add)), (1, Box::new(read))])),
         last: Box::new(each([Ask::new("read")])),
-        checker: Box::new(Linearizability::of(Set)),
+        checker: Box::new(SetFull {
+            staleness: Staleness::Forbidden,
+        }),
     }
 }

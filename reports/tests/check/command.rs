@@ -258,20 +258,20 @@ fn exponential() -> String {
     log.0
 }
 
-/// A queue with repeated elements. Each state is a list, and most memory of the search is in these
-/// lists.
+/// Forty writes to a map of 200 keys are open at once, and then a value is read that no client
+/// wrote. Each state is a whole map, and most memory of the search is in these maps.
 fn exponential_with_large_states() -> String {
     let mut log = Log::default();
-    for process in 0..40 {
-        log.event(process, "invoke", "enqueue", &(process % 5).to_string());
+    let write = |key: usize| format!(r#"[["w",{key},1]]"#);
+    for key in 40..200 {
+        log.event(50, "invoke", "txn", &write(key));
+        log.event(50, "ok", "txn", &write(key));
     }
-    for process in 0..40 {
-        log.event(process, "ok", "enqueue", &(process % 5).to_string());
+    for kind in ["invoke", "ok"] {
+        (0..40).for_each(|process| log.event(process, kind, "txn", &write(process)));
     }
-    for value in [0, 1, 2, 3, 4, 9] {
-        log.event(50, "invoke", "dequeue", "null");
-        log.event(50, "ok", "dequeue", &value.to_string());
-    }
+    log.event(50, "invoke", "txn", r#"[["r",0,null]]"#);
+    log.event(50, "ok", "txn", r#"[["r",0,9]]"#);
     log.0
 }
 
@@ -293,7 +293,7 @@ fn an_exponential_search_ends_unknown_at_its_time_limit() {
 fn an_exponential_search_ends_unknown_at_its_memory_limit() {
     for (model, history) in [
         ("cas-register", exponential()),
-        ("linear-queue", exponential_with_large_states()),
+        ("map", exponential_with_large_states()),
     ] {
         let history = file(&format!("exponential.{model}.jsonl"), &history);
         let options = ["--memory", "32", "--jobs", "1"];

@@ -39,7 +39,7 @@ fn every_history_gets_the_verdict_in_its_name() {
         .map(|entry| entry.unwrap().path())
         .collect();
     files.sort();
-    assert!(files.len() >= 26);
+    assert!(files.len() >= 18);
     let mut wrong = Vec::new();
     for file in files {
         let name = file.file_name().unwrap().to_str().unwrap();
@@ -164,7 +164,7 @@ fn every_name_has_examples_with_the_stated_verdicts() {
     let names = help.split_once("the model or checker: ").unwrap().1;
     let names = names.split_once(" (list-append and").unwrap().0;
     let names: Vec<&str> = names.split(", ").collect();
-    assert!(names.len() >= 24, "{names:?}");
+    assert!(names.len() >= 18, "{names:?}");
     for name in names {
         let output = check(&["--example"], Path::new(name));
         assert_eq!(output.status.code(), Some(0), "{name} has no example");

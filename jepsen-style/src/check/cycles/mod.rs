@@ -34,8 +34,7 @@
 //!
 //! A correct history costs one pass over the operations by key, the graph, and one pass over the
 //! graph. Memory is in proportion to the history. There are no predicate reads, so G2 means
-//! G2-item. Levels that are defined by sessions alone, such as monotonic reads, have a checker of
-//! their own ([`session`](super::session)).
+//! G2-item. Levels that are defined by sessions alone, such as monotonic reads, are not judged.
 
 pub mod anomaly;
 mod append;

@@ -7,7 +7,7 @@ use quorate_jepsen_style::check::{Report, Verdict, guarded, named, names};
 use quorate_jepsen_style::deadline;
 use quorate_jepsen_style::history::{History, Process, Value};
 use quorate_jepsen_style::model::lock::{Ends, Lock};
-use quorate_jepsen_style::model::{Model, counter, kv, map, queue, register, set};
+use quorate_jepsen_style::model::{Model, kv, map, register};
 
 /// Options for judging.
 #[derive(Clone)]
@@ -49,15 +49,6 @@ const TABLE: &[(&str, Judging)] = &[
     }),
     ("map", |history, settings| {
         linear(map::MultiKeyMap, history, settings)
-    }),
-    ("linear-set", |history, settings| {
-        linear(set::Set, history, settings)
-    }),
-    ("linear-queue", |history, settings| {
-        linear(queue::Queue, history, settings)
-    }),
-    ("linear-counter", |history, settings| {
-        linear(counter::Counter, history, settings)
     }),
     ("lock", |history, settings| {
         linear(Lock::ending(Ends::ByRelease), history, settings)
