@@ -10,7 +10,6 @@
 //! | [`page`] | documents as HTML files that need no network |
 //! | [`files`] | documents and pages on a disk |
 //! | [`diff`] | where two runs differ first, and what is new in a soak |
-//! | [`trace_events`](mod@trace_events) | a run for viewers of traces |
 //! | [`exit`] | [`Exit`], the status that a program ends with |
 //!
 //! This crate knows neither the datastore nor a simulator. The caller tells it what happened.
@@ -24,7 +23,6 @@ pub mod page;
 pub mod run;
 pub mod soak;
 pub mod text;
-pub mod trace_events;
 
 pub use document::RunDocument;
 pub use exit::Exit;

@@ -5,7 +5,6 @@
 //! | [`pack`] | the JSON of a document inside its page, and back |
 //! | `circumstances` | who led and which faults were active at the moment of a failure |
 //! | `evidence` | the operations that prove a failure, on one axis of time |
-//! | `index` | the list of a folder's pages |
 //! | `log` | log lines around a failure, with the answers of clients |
 //! | [`run`](mod@run) | the page of a run |
 //! | [`soak`](mod@soak) | the page of a soak |
@@ -16,7 +15,6 @@
 
 mod circumstances;
 mod evidence;
-mod index;
 mod log;
 pub mod pack;
 pub mod run;
@@ -28,7 +26,6 @@ use sha2::{Digest, Sha256};
 
 use crate::document::Clock;
 
-pub use index::{index, plain};
 pub use run::run;
 pub use soak::soak;
 

@@ -48,22 +48,6 @@ pub(crate) enum Order {
         /// Another one of the same kind.
         other: PathBuf,
     },
-    /// Writes a run as trace events, which ui.perfetto.dev opens.
-    Trace {
-        /// The report of a run.
-        run: PathBuf,
-        /// The trace [default: the name of the report with .trace.json]
-        #[arg(long, short)]
-        out: Option<PathBuf>,
-    },
-    /// Shows the reports of a folder in a browser on this machine.
-    Serve {
-        /// The folder.
-        folder: PathBuf,
-        /// The port on loopback; 0 takes a free one.
-        #[arg(long, default_value_t = 8383)]
-        port: u16,
-    },
 }
 
 /// Parses the command line. In the case of an error the message is printed already.

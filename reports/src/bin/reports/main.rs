@@ -1,9 +1,8 @@
-//! Reads the reports of runs: `reports render`, `merge`, `diff`, `trace` and `serve`.
+//! Reads the reports of runs: `reports render`, `merge` and `diff`.
 
 mod args;
 mod merge;
 mod perform;
-mod serve;
 
 use std::process::ExitCode;
 

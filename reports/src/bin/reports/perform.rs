@@ -4,11 +4,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use quorate_reports::files::{self, Document, Problem};
-use quorate_reports::{RunDocument, diff, page, trace_events::trace_events};
+use quorate_reports::{diff, page};
 
 use crate::args::Order;
 use crate::merge::merge;
-use crate::serve;
 
 /// Executes a command and returns the exit status.
 pub(crate) fn perform(order: Order) -> Result<ExitCode, Problem> {
@@ -18,26 +17,17 @@ pub(crate) fn perform(order: Order) -> Result<ExitCode, Problem> {
                 true => from.join("index.html"),
                 false => from.with_extension("html"),
             });
-            wrote(&out, &render(&from)?)
+            files::write(&out, &render(&from)?)?;
+            println!("wrote {}", out.display());
+            Ok(ExitCode::SUCCESS)
         }
         Order::Merge { soaks, out } => merge(&soaks, &out).map(|()| ExitCode::SUCCESS),
         Order::Diff { one, other } => differ(&one, &other),
-        Order::Trace { run, out } => {
-            let out = out.unwrap_or_else(|| run.with_extension("trace.json"));
-            wrote(&out, &trace_events(&run_of(&run)?))
-        }
-        Order::Serve { folder, port } => serve::serve(&folder, port).map(|()| ExitCode::SUCCESS),
     }
 }
 
-fn wrote(out: &Path, text: &str) -> Result<ExitCode, Problem> {
-    files::write(out, text)?;
-    println!("wrote {}", out.display());
-    Ok(ExitCode::SUCCESS)
-}
-
 /// The page of a document, or of the newest soak of a folder.
-pub(crate) fn render(from: &Path) -> Result<String, Problem> {
+fn render(from: &Path) -> Result<String, Problem> {
     let page = if from.is_dir() {
         let mut soaks = files::soaks(from)?;
         let newest = soaks
@@ -66,11 +56,4 @@ fn differ(one: &Path, other: &Path) -> Result<ExitCode, Problem> {
     }
     println!("{}", lines.join("\n"));
     Ok(ExitCode::FAILURE)
-}
-
-fn run_of(path: &Path) -> Result<RunDocument, Problem> {
-    match files::read(path)? {
-        Document::Run(run) => Ok(*run),
-        Document::Soak(_) => Err(format!("{}: this is a soak and no run", path.display())),
-    }
 }
