@@ -10,7 +10,10 @@
     reason = "it measures its own process and no simulated code"
 )]
 
-use quorate_jepsen_style::check::cycles::generate::{Shape, Store, Workload, generate};
+#[path = "../tests/cycles/generate.rs"]
+mod generate;
+
+use generate::{Shape, Store, Workload, generate};
 use quorate_jepsen_style::check::cycles::{
     Findings, MicroKind, TransactionId, Transactions, list_append, rw_register,
 };

@@ -27,10 +27,8 @@
 //! | `component`, `search`, `shortest` | the kinds of cycles in a component, and the shortest one |
 //! | [`anomaly`] | [`Anomaly`], [`IsolationLevel`], and which forbids which |
 //! | [`evidence`], [`explain`] | [`Findings`], and texts for them |
-//! | `reference` | a slow reference for tests, written from the definitions |
 //! | [`convert`], [`checker`] | from a [`History`](crate::history::History) and to a [`Report`](crate::check::Report) |
 //! | `whole_order` | a search for an order, where registers leave the question open |
-//! | [`generate`] | histories for measurements and tests |
 //!
 //! A correct history costs one pass over the operations by key, the graph, and one pass over the
 //! graph. Memory is in proportion to the history. There are no predicate reads, so G2 means
@@ -45,13 +43,10 @@ pub mod convert;
 pub mod evidence;
 pub mod explain;
 mod fan;
-pub mod generate;
 mod graph;
 mod keys;
 mod order;
 mod past;
-#[cfg(test)]
-mod reference;
 mod register;
 mod register_order;
 mod scc;

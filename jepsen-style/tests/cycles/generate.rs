@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
-use super::transactions::{KeyId, NEVER, NIL, Span, Transactions, ValueId, index_u32};
-use crate::history::Outcome;
+use quorate_jepsen_style::check::cycles::{KeyId, NEVER, NIL, Span, Transactions, ValueId};
+use quorate_jepsen_style::history::Outcome;
 
 /// The isolation of the simulated store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Store {
+pub(crate) enum Store {
     /// Strictly serializable: a transaction reads the state at the moment at which it takes effect.
     Strict,
     /// Serializable but not strictly: read-only transactions are served by a replica that lags
@@ -26,7 +26,7 @@ pub enum Store {
 
 /// The kind of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
+pub(crate) enum Workload {
     /// Append to lists and read them.
     ListAppend,
     /// Write registers and read them.
@@ -35,30 +35,30 @@ pub enum Workload {
 
 /// The size and the properties of a history.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     /// The kind of transactions.
-    pub workload: Workload,
+    pub(crate) workload: Workload,
     /// Number of transactions.
-    pub transactions: usize,
+    pub(crate) transactions: usize,
     /// Number of processes.
-    pub processes: usize,
+    pub(crate) processes: usize,
     /// Most micro-operations in a transaction. Each has at least one.
-    pub operations: usize,
+    pub(crate) operations: usize,
     /// Number of keys in use at a time.
-    pub keys: usize,
+    pub(crate) keys: usize,
     /// Number of writes after which a key is replaced by a new one.
-    pub writes_per_key: usize,
+    pub(crate) writes_per_key: usize,
     /// Aborted transactions in a thousand.
-    pub failed_per_mille: u64,
+    pub(crate) failed_per_mille: u64,
     /// Transactions of unknown outcome in a thousand. Half of them take effect.
-    pub unknown_per_mille: u64,
+    pub(crate) unknown_per_mille: u64,
 }
 
 impl Shape {
     /// The defaults of Elle's generator (ten keys at a time, 32 writes to a key, one to four
     /// micro-operations), with 50 processes and a few failures.
     #[must_use]
-    pub const fn usual(workload: Workload, transactions: usize) -> Self {
+    pub(crate) const fn usual(workload: Workload, transactions: usize) -> Self {
         Self {
             workload,
             transactions,
@@ -74,7 +74,7 @@ impl Shape {
 
 /// Generates a history.
 #[must_use]
-pub fn generate(seed: u64, store: Store, shape: &Shape) -> Transactions {
+pub(crate) fn generate(seed: u64, store: Store, shape: &Shape) -> Transactions {
     let mut run = Run::new(seed, store, shape);
     while run.invoked < shape.transactions || run.open > 0 {
         run.step();
@@ -85,17 +85,17 @@ pub fn generate(seed: u64, store: Store, shape: &Shape) -> Transactions {
 
 /// A small random number generator (`SplitMix64`).
 #[derive(Clone, Copy, Debug)]
-pub struct Dice(u64);
+pub(crate) struct Dice(u64);
 
 impl Dice {
     /// Creates the generator of a seed.
     #[must_use]
-    pub const fn new(seed: u64) -> Self {
+    pub(crate) const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// A number below `bound`.
-    pub fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -384,103 +384,6 @@ impl OpenTransaction {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::super::{
-        Anomaly, CycleKind, Findings, IsolationLevel, Layer, list_append, rw_register,
-    };
-    use super::*;
-    use crate::check::Verdict;
-
-    fn judge(seed: u64, store: Store, workload: Workload) -> Findings {
-        let shape = Shape {
-            processes: 8,
-            keys: 3,
-            writes_per_key: 12,
-            ..Shape::usual(workload, 400)
-        };
-        let history = generate(seed, store, &shape);
-        match workload {
-            Workload::ListAppend => list_append(&history),
-            Workload::Register => rw_register(&history),
-        }
-        .expect("what is generated can be judged")
-    }
-
-    fn passes(findings: &Findings, level: IsolationLevel) -> bool {
-        findings.verdict(level) == Verdict::Pass
-    }
-
-    #[test]
-    fn a_strict_store_always_passes() {
-        for seed in 0..150 {
-            for workload in [Workload::ListAppend, Workload::Register] {
-                let findings = judge(seed, Store::Strict, workload);
-                assert!(
-                    findings.anomalies().is_empty(),
-                    "seed {seed}, {workload:?}: {findings:?}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn a_lagging_replica_is_serializable_but_not_strictly() {
-        for seed in 0..60 {
-            for workload in [Workload::ListAppend, Workload::Register] {
-                let findings = judge(seed, Store::Lagging, workload);
-                assert!(
-                    passes(&findings, IsolationLevel::Serializable),
-                    "seed {seed}, {workload:?}: {findings:?}"
-                );
-                assert!(
-                    !passes(&findings, IsolationLevel::StrictSerializable),
-                    "seed {seed}, {workload:?}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn snapshots_allow_write_skew_only() {
-        for seed in 0..60 {
-            let findings = judge(seed, Store::Snapshot, Workload::ListAppend);
-            assert!(
-                passes(&findings, IsolationLevel::StrongSnapshotIsolation),
-                "seed {seed}: {findings:?}"
-            );
-            let skew = Anomaly::Cycle(CycleKind::G2Item, Layer::Value);
-            assert!(
-                findings.anomalies().contains_key(&skew),
-                "seed {seed}: {findings:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_store_without_conflict_detection_loses_updates() {
-        let mut seeds_with_a_loss = [0; 2];
-        for seed in 0..60 {
-            for (workload, losses) in [Workload::ListAppend, Workload::Register]
-                .into_iter()
-                .zip(&mut seeds_with_a_loss)
-            {
-                let findings = judge(seed, Store::Careless, workload);
-                let lost = findings.anomalies().contains_key(&Anomaly::LostUpdate);
-                *losses += u32::from(lost);
-                let passes = passes(&findings, IsolationLevel::SnapshotIsolation);
-                // A list shows the order of appends, so other anomalies may be found without a lost
-                // update.
-                assert!(
-                    !passes || !lost && workload == Workload::Register,
-                    "seed {seed}, {workload:?}"
-                );
-            }
-        }
-        // In a few runs no two transactions read and write the same key at a time.
-        assert!(
-            seeds_with_a_loss.iter().all(|losses| *losses > 50),
-            "{seeds_with_a_loss:?}"
-        );
-    }
+fn index_u32(index: usize) -> u32 {
+    u32::try_from(index).expect("a generated history has fewer than 2^32 keys and processes")
 }

@@ -10,11 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use proptest::test_runner::FileFailurePersistence;
+use quorate_jepsen_style::check::Verdict;
+use quorate_jepsen_style::check::cycles::*;
+use quorate_jepsen_style::history::Outcome;
 
-use super::generate::{Dice, Shape, Store, Workload, generate};
-use super::*;
-use crate::check::Verdict;
-use crate::history::Outcome;
+use crate::generate::{Dice, Shape, Store, Workload, generate};
 
 #[derive(Clone, Debug, PartialEq)]
 enum Micro {
@@ -796,7 +797,10 @@ fn cases() -> u32 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: cases(),
+        ..ProptestConfig::with_failure_persistence(FileFailurePersistence::WithSource("seeds"))
+    })]
 
     /// For lists the verdict on serializability is exact, in all three strengths.
     #[test]
