@@ -102,7 +102,10 @@ fn exit_codes_distinguish_wrong_usage_from_bad_input() {
             .code(),
         Some(65)
     );
-    let cut = scratch("cut.jsonl", "{\"process\":1,\"type\":\"invoke\",\"f\":\"re");
+    let cut = scratch(
+        "cut-string.jsonl",
+        "{\"process\":1,\"type\":\"invoke\",\"f\":\"re",
+    );
     let output = check(&["--model", "register"], &cut);
     assert_eq!(output.status.code(), Some(65));
     assert!(

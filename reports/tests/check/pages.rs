@@ -32,7 +32,8 @@ fn scratch(name: &str) -> PathBuf {
 
 /// The document behind the page of a history.
 fn document(model: &str, history: &str) -> RunDocument {
-    let file = scratch(&format!("{model}.html"));
+    let name = Path::new(history).file_name().unwrap().display();
+    let file = scratch(&format!("{name}.html"));
     let output = check(&["-m", model, "--report", file.to_str().unwrap(), history]);
     let said = String::from_utf8_lossy(&output.stderr);
     let page = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{error}: {said}"));
