@@ -7,7 +7,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use quorate_jepsen_style::history::read::{Format, edn_value, json_value, read};
+use quorate_jepsen_style::history::read::{Format, edn_value, read};
 use quorate_jepsen_style::history::write::write;
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Process, Value};
 
@@ -98,8 +98,6 @@ proptest! {
 
     #[test]
     fn a_value_survives_json_and_a_history(value in value()) {
-        let json = serde_json::to_string(&value).unwrap();
-        prop_assert_eq!(json_value(&json).unwrap(), value.clone());
         let event = |kind, value| Event {
             process: Process::Client(4),
             kind,

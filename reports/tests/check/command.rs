@@ -394,27 +394,21 @@ fn memory_is_linear_in_the_number_of_unknown_outcomes() {
     assert!(peak < 64 << 20, "{peak}");
 }
 
-/// The set checker would take 3·10⁹ steps, elements times reads.
+/// The set checker would take 3·10⁹ steps, elements times reads. The history is EDN, because that
+/// reader is the fastest and leaves most of the time to the checker.
 #[test]
 fn a_checker_without_a_search_respects_its_time_limit() {
     let mut log = String::new();
     for value in 0..55_000 {
-        writeln!(
-            log,
-            r#"{{"process":0,"type":"invoke","f":"add","value":{value}}}"#
-        )
-        .expect("memory");
-        writeln!(
-            log,
-            r#"{{"process":0,"type":"ok","f":"add","value":{value}}}"#
-        )
-        .expect("memory");
+        for kind in ["invoke", "ok"] {
+            writeln!(log, "{{:process 0 :type :{kind} :f :add :value {value}}}").expect("memory");
+        }
     }
     for _ in 0..55_000 {
-        log += "{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}\n";
-        log += "{\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":[]}\n";
+        log += "{:process 0 :type :invoke :f :read}\n";
+        log += "{:process 0 :type :ok :f :read :value []}\n";
     }
-    let history = file("quadratic.jsonl", &log);
+    let history = file("quadratic.edn", &log);
     let (code, line) = check("set", &["--timeout", "500ms"], &history);
     assert_eq!((code, &line["verdict"]), (2, &"unknown".into()), "{line}");
 }

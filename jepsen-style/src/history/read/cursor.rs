@@ -4,8 +4,9 @@ use rustc_hash::FxHashSet;
 
 use crate::history::{Event, EventKind, Name, Operation, Pairing, Process, Text, Value};
 
-/// Most levels of nested values. Recordings need far fewer, and the stack can hold far more.
-const DEPTH: u32 = 128;
+/// Most levels of nested values. Recordings need far fewer. The limit is below the 128 levels of
+/// `serde_json`, which also counts the event, so all formats refuse the same values.
+pub(super) const DEPTH: u32 = 125;
 
 /// An error in a recording, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -164,6 +165,12 @@ impl<'a> Cursor<'a> {
             fault: Fault::Memory,
             ..*self.problem(what)
         })
+    }
+
+    /// The visible text, from its start.
+    #[inline]
+    pub(super) fn text(&self) -> &'a str {
+        self.text
     }
 
     #[inline]

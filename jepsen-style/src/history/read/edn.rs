@@ -7,10 +7,10 @@
 use super::ReadError;
 use super::cursor::{Cursor, MemoryBudget, Names, Parsed};
 use super::edn_grammar::{any, blank, token};
-use super::fields::{Field, Fields};
+use super::fields::{Field, Fields, Member};
 use super::limits::{Limits, Pace};
 use super::processes::Processes;
-use crate::history::{History, Name, Pairing, Value};
+use crate::history::{History, Pairing};
 
 pub(super) fn read(text: &str, limits: Limits) -> Result<History, ReadError> {
     let memory = MemoryBudget::of(limits.memory.saturating_sub(text.len() as u64));
@@ -104,16 +104,15 @@ impl Reader {
         blank(cursor, &mut self.names)?;
         let at = cursor.at();
         let field = Field::of_name(name.as_str());
-        if let Some(field) = field {
+        if let (Some(field @ (Field::Kind | Field::Function)), Some(b':')) = (field, cursor.peek())
+        {
             fields.once(cursor, at, field)?;
-        }
-        if let (Some(Field::Kind | Field::Function), Some(b':')) = (field, cursor.peek()) {
             // Type and function are nearly always keywords. These are read without creating a
             // value.
             cursor.advance(1);
             let word = token(cursor);
             return match field {
-                Some(Field::Kind) => fields.kind(cursor, at, word),
+                Field::Kind => fields.kind(cursor, at, word),
                 _ if word.is_empty() => Err(cursor.unexpected("a keyword")),
                 _ => {
                     fields.function = Some(self.names.name(cursor, word)?);
@@ -122,29 +121,9 @@ impl Reader {
             };
         }
         let value = any(cursor, &mut self.names)?;
-        match field {
-            Some(Field::Process) => fields.process(cursor, at, &value)?,
-            Some(Field::Kind) => fields.kind(cursor, at, value.as_text().unwrap_or("a value"))?,
-            Some(Field::Function) => fields.function = Some(self.function(cursor, at, &value)?),
-            Some(Field::Key) => fields.key = value,
-            Some(Field::Value) => fields.value = value,
-            Some(Field::Time) => fields.time(cursor, at, &value)?,
-            Some(Field::Error) => fields.error(cursor, value)?,
-            Some(Field::Node) => fields.node(cursor, value)?,
-            Some(Field::Index) => fields.index(cursor, at, value, self.pairing.events())?,
-            None => fields.other(cursor, at, name.as_str(), value)?,
-        }
-        Ok(())
-    }
-
-    fn function(&mut self, cursor: &mut Cursor<'_>, at: usize, value: &Value) -> Parsed<Name> {
-        match value {
-            Value::Keyword(name) | Value::Symbol(name) => Ok(name.clone()),
-            Value::Text(text) => self.names.name(cursor, text.as_str()),
-            other => {
-                Err(cursor.problem_at(at, format!("a function must be a keyword, not {other}")))
-            }
-        }
+        let events = self.pairing.events();
+        let name = name.as_str();
+        fields.set(cursor, Member { name, at, value }, &mut self.names, events)
     }
 }
 

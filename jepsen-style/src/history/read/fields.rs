@@ -52,7 +52,49 @@ impl Field {
     }
 }
 
+/// One member of the object or map that is an event.
+pub(super) struct Member<'a> {
+    pub(super) name: &'a str,
+    /// The position of the value in the text.
+    pub(super) at: usize,
+    pub(super) value: Value,
+}
+
 impl Fields {
+    /// Sets the field that `member` names. `events` is the number of earlier events.
+    pub(super) fn set(
+        &mut self,
+        cursor: &mut Cursor<'_>,
+        member: Member<'_>,
+        names: &mut Names,
+        events: u32,
+    ) -> Parsed<()> {
+        let Member { name, at, value } = member;
+        let Some(field) = Field::of_name(name) else {
+            return self.other(cursor, at, name, value);
+        };
+        self.once(cursor, at, field)?;
+        match field {
+            Field::Process => self.process(cursor, at, &value)?,
+            Field::Kind => self.kind(cursor, at, value.as_text().unwrap_or("a value"))?,
+            Field::Function => {
+                let problem =
+                    || cursor.problem_at(at, format!("a function must be a name, not {value}"));
+                let function = value.as_text().ok_or_else(problem)?;
+                self.function = Some(names.name(cursor, function)?);
+            }
+            Field::Key => self.key = value,
+            Field::Value => self.value = value,
+            Field::Time => self.time(cursor, at, &value)?,
+            Field::Error => self.error(cursor, value)?,
+            Field::Node => self.details(cursor)?.node = value,
+            // An index that equals the position of the event says nothing new.
+            Field::Index if value == Value::Integer(events.into()) => {}
+            Field::Index => self.other(cursor, at, name, value)?,
+        }
+        Ok(())
+    }
+
     /// Records that a field was read. A repeated field is an error, because one of the two values
     /// would be lost.
     #[inline]
@@ -134,27 +176,8 @@ impl Fields {
         Ok(())
     }
 
-    /// Drops an index that equals the position of the event, and keeps any other.
-    pub(super) fn index(
-        &mut self,
-        cursor: &mut Cursor<'_>,
-        at: usize,
-        value: Value,
-        events: u32,
-    ) -> Parsed<()> {
-        if value == Value::Integer(i64::from(events)) {
-            return Ok(());
-        }
-        self.other(cursor, at, "index", value)
-    }
-
     pub(super) fn error(&mut self, cursor: &mut Cursor<'_>, value: Value) -> Parsed<()> {
         self.details(cursor)?.error = value;
-        Ok(())
-    }
-
-    pub(super) fn node(&mut self, cursor: &mut Cursor<'_>, value: Value) -> Parsed<()> {
-        self.details(cursor)?.node = value;
         Ok(())
     }
 

@@ -16,12 +16,12 @@ use std::io::BufRead;
 
 use super::ReadError;
 use super::cursor::{Cursor, MemoryBudget, Names, Parsed};
-use super::fields::{Field, Fields};
-use super::json_grammar::{Letters, any, blank, end, small, string};
+use super::fields::Fields;
+use super::json;
 use super::limits::{Limits, Pace};
 use super::lines::Lines;
 use super::processes::Processes;
-use crate::history::{Event, History, Pairing};
+use crate::history::{Event, History, Pairing, Value};
 
 /// Reads the recording line by line, so its text is never in memory as a whole.
 pub(super) fn read(input: impl BufRead, limits: Limits) -> Result<History, ReadError> {
@@ -61,13 +61,6 @@ struct Reader {
 enum Line {
     Event(Event),
     Story(String),
-}
-
-/// The position of a field in its object. An object that starts with a story is a story.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
-    First,
-    Later,
 }
 
 impl Reader {
@@ -117,137 +110,47 @@ impl Reader {
         end(cursor)
     }
 
+    /// Reads an event, or a story. A story is an object whose first member has that name.
     fn object(&mut self, cursor: &mut Cursor<'_>) -> Parsed<Line> {
         let start = cursor.at();
-        let mut fields = Fields::default();
-        let mut place = Place::First;
-        cursor.expect(b'{')?;
-        blank(cursor);
-        if cursor.peek() == Some(b'}') {
-            return Err(cursor.problem_at(start, "this event has no fields"));
+        let (mut fields, mut story, mut members) = (Fields::default(), None, 0_usize);
+        json::object(cursor, |cursor, member| {
+            members += 1;
+            if members == 1 && member.name == "story" {
+                story = Some(member.value);
+                return Ok(());
+            }
+            fields.set(cursor, member, &mut self.names, self.pairing.events())
+        })?;
+        match (story, members) {
+            (Some(Value::Text(story)), 1) => Ok(Line::Story(story.as_str().to_owned())),
+            (Some(_), _) => Err(cursor.problem_at(start, "a story is one string and nothing else")),
+            (None, 0) => Err(cursor.problem_at(start, "this event has no fields")),
+            (None, _) => fields
+                .finish(cursor, start, &mut self.names, &mut self.processes)
+                .map(Line::Event),
         }
-        loop {
-            if let Some(story) = self.field(cursor, &mut fields, place)? {
-                blank(cursor);
-                cursor.expect(b'}')?;
-                return Ok(Line::Story(story));
-            }
-            place = Place::Later;
-            blank(cursor);
-            match cursor.peek() {
-                Some(b',') => cursor.advance(1),
-                Some(b'}') => break,
-                _ => return Err(cursor.unexpected("',' or '}'")),
-            }
-            blank(cursor);
-        }
-        cursor.advance(1);
-        let event = fields.finish(cursor, start, &mut self.names, &mut self.processes)?;
-        Ok(Line::Event(event))
-    }
-
-    /// Reads one field into `fields`. Returns the story if the field is one.
-    fn field(
-        &mut self,
-        cursor: &mut Cursor<'_>,
-        fields: &mut Fields,
-        place: Place,
-    ) -> Parsed<Option<String>> {
-        let (field, name) = match usual(cursor) {
-            Some(field) => (Some(field), Letters::Slice("")),
-            None => {
-                let name = string(cursor)?;
-                blank(cursor);
-                cursor.expect(b':')?;
-                (Field::of_name(name.as_ref()), name)
-            }
-        };
-        blank(cursor);
-        let at = cursor.at();
-        if let Some(field) = field {
-            fields.once(cursor, at, field)?;
-        }
-        match field {
-            Some(Field::Process) => match small(cursor) {
-                Some(number) => fields.client(cursor, at, number)?,
-                None => {
-                    let process = any(cursor)?;
-                    fields.process(cursor, at, &process)?;
-                }
-            },
-            Some(Field::Kind) => {
-                let word = string(cursor)?;
-                fields.kind(cursor, at, word.as_ref())?;
-            }
-            Some(Field::Function) => {
-                let function = string(cursor)?;
-                fields.function = Some(self.names.name(cursor, function.as_ref())?);
-            }
-            Some(Field::Key) => fields.key = any(cursor)?,
-            Some(Field::Value) => fields.value = any(cursor)?,
-            Some(Field::Time) => match small(cursor) {
-                Some(nanoseconds) => fields.nanoseconds = nanoseconds.unsigned_abs(),
-                None => {
-                    let time = any(cursor)?;
-                    fields.time(cursor, at, &time)?;
-                }
-            },
-            Some(Field::Error) => {
-                let error = any(cursor)?;
-                fields.error(cursor, error)?;
-            }
-            Some(Field::Node) => {
-                let node = any(cursor)?;
-                fields.node(cursor, node)?;
-            }
-            Some(Field::Index) => {
-                let index = any(cursor)?;
-                fields.index(cursor, at, index, self.pairing.events())?;
-            }
-            None if name.as_ref() == "story" && place == Place::First => {
-                return Ok(Some(string(cursor)?.into_string()));
-            }
-            None => {
-                let value = any(cursor)?;
-                fields.other(cursor, at, name.as_ref(), value)?;
-            }
-        }
-        Ok(None)
     }
 }
 
-/// Recognises the name of a common field with its colon, if it is written without white space. Most
-/// names are recognised here and need no parsing.
-#[inline]
-fn usual(cursor: &mut Cursor<'_>) -> Option<Field> {
-    // The compiler knows the length of each comparison, so it needs no loop.
-    fn passes<const LENGTH: usize>(
-        cursor: &mut Cursor<'_>,
-        name: &[u8; LENGTH],
-        field: Field,
-    ) -> Option<Field> {
-        let passed = cursor.rest().first_chunk() == Some(name);
-        passed.then(|| {
-            cursor.advance(LENGTH);
-            field
-        })
-    }
-    match cursor.second()? {
-        b'p' => passes(cursor, b"\"process\":", Field::Process),
-        b't' => passes(cursor, b"\"time\":", Field::Time)
-            .or_else(|| passes(cursor, b"\"type\":", Field::Kind)),
-        b'f' => passes(cursor, b"\"f\":", Field::Function),
-        b'v' => passes(cursor, b"\"value\":", Field::Value),
-        b'k' => passes(cursor, b"\"key\":", Field::Key),
-        _ => None,
+/// Skips the white space around events.
+fn blank(cursor: &mut Cursor<'_>) {
+    cursor.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
+}
+
+/// Checks that nothing but white space follows.
+fn end(cursor: &mut Cursor<'_>) -> Parsed<()> {
+    blank(cursor);
+    match cursor.peek() {
+        Some(_) => Err(cursor.unexpected("the end of the line")),
+        None => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::json_grammar::value;
     use super::*;
-    use crate::history::{Outcome, Process, Value};
+    use crate::history::{Outcome, Process};
 
     fn parse(text: &str) -> Result<History, ReadError> {
         read(text.as_bytes(), Limits::generous())
@@ -286,10 +189,7 @@ mod tests {
             "{\"process\":1,\"type\":\"invoke\",\"f\":\"read\"}\n{\"process\":1,\"type\":}\n",
         )
         .unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "line 2, column 21: expected '\"', found '}'"
-        );
+        assert_eq!(error.to_string(), "line 2, column 21: expected value");
         let error = parse("\n{\"process\":[1],\"type\":\"begin\",\"f\":\"read\"}\n").unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -300,10 +200,7 @@ mod tests {
     #[test]
     fn a_column_counts_characters_and_not_their_bytes() {
         let error = parse("{\"node\":\"zürich 😀\",\"process\":x}\n").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "line 1, column 30: expected a value, found 'x'"
-        );
+        assert_eq!(error.to_string(), "line 1, column 30: expected value");
     }
 
     #[test]
@@ -319,13 +216,13 @@ mod tests {
             "{\"process\":1,\"type\":\"invoke\",\"f\":\"read\",\"hue\":1,\"hue\":2}",
             "{\"process\":1,\"type\":\"invoke\",\"f\":\"read\",\"value\":{\"a\":1,\"a\":2}}",
             "{\"process\":-1,\"type\":\"invoke\",\"f\":\"read\"}",
+            "{\"story\":\"s\",\"process\":1}",
+            "{\"story\":1}",
             "{}",
             "[]",
         ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
-        let deep = "[".repeat(100_000);
-        assert!(value(&deep).unwrap_err().problem.contains("deeper"));
     }
 
     #[test]
@@ -340,6 +237,8 @@ mod tests {
         assert!(array("[]").unwrap().is_empty());
         let error = array("[\n{\"process\":1,\"type\":\"begin\"}]").unwrap_err();
         assert_eq!((error.line, error.column), (2, 21));
+        let error = array("[\n{\"process\":1,\n \"ü\": é}]").unwrap_err();
+        assert_eq!((error.line, error.column), (3, 7));
         for bad in [
             "[",
             "[]x",

@@ -6,7 +6,7 @@
 //! | [`fields`] | the fields of an event, which all formats share |
 //! | [`jsonl`] | JSON Lines, the format that this crate writes |
 //! | [`edn`] | EDN, as Jepsen saves histories (one map a line, or one vector of maps) |
-//! | `json_grammar`, `edn_grammar` | values in both notations |
+//! | `json`, `edn_grammar` | values in both notations |
 //! | [`etcd_log`] | the log lines of Jepsen's first etcd test |
 //! | [`limits`] | limits on text and memory |
 //! | [`lines`] | lines of limited length |
@@ -15,15 +15,14 @@
 //! Nothing is skipped silently. Text that a reader does not understand is an error with line and
 //! column. A field without a meaning is kept in [`Details::others`](super::Details).
 //!
-//! The readers are written by hand for speed. They parse in one pass over the bytes and build
-//! events without a syntax tree.
+//! The readers make one pass over the bytes, and build events without a syntax tree.
 
 mod cursor;
 mod edn;
 mod edn_grammar;
 mod etcd_log;
 mod fields;
-mod json_grammar;
+mod json;
 mod jsonl;
 pub mod limits;
 mod lines;
@@ -189,11 +188,6 @@ fn whole(mut input: impl BufRead, limits: Limits) -> Result<Vec<u8>, ReadError> 
 /// Reads one EDN value.
 pub fn edn_value(text: &str) -> Result<Value, ReadError> {
     edn_grammar::value(text)
-}
-
-/// Reads one JSON value.
-pub fn json_value(text: &str) -> Result<Value, ReadError> {
-    json_grammar::value(text)
 }
 
 #[cfg(test)]
