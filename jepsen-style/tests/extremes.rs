@@ -6,8 +6,8 @@
     reason = "a test may panic on an impossible state"
 )]
 
+use quorate_jepsen_style::check::etcd::Recording;
 use quorate_jepsen_style::check::linear::Linearizability;
-use quorate_jepsen_style::check::replay::Recording;
 use quorate_jepsen_style::check::{Checker, Verdict, named};
 use quorate_jepsen_style::history::read::{edn_value, read};
 use quorate_jepsen_style::history::{Event, EventKind, History, Name, Process, Value};

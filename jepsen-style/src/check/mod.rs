@@ -8,7 +8,7 @@
 //! | [`named`](mod@named) | checkers by name |
 //! | [`assumptions`] | assumptions of the other checkers |
 //! | [`cycles`] | isolation of transactions: lists and registers |
-//! | [`replay`] | the whole etcd API: every field of every response, event and error |
+//! | [`etcd`] | the whole etcd API: every field of every response, event and error |
 //! | [`set`], [`queue`], [`counter`] | nothing that was added is lost |
 //! | [`bank`], [`long_fork`] | snapshots: constant totals, and one order of writes for all readers |
 //! | [`unique_ids`] | no id is given twice |
@@ -25,12 +25,12 @@ pub mod bank;
 pub mod compose;
 pub mod counter;
 pub mod cycles;
+pub mod etcd;
 mod latency;
 pub mod linear;
 pub mod long_fork;
 pub mod named;
 pub mod queue;
-pub mod replay;
 pub mod report;
 pub mod set;
 pub mod stats;

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_jepsen_style::check::replay::{EtcdApi, Recording, Registers};
+use quorate_jepsen_style::check::etcd::{EtcdApi, Recording, Registers};
 use quorate_jepsen_style::check::{Checker as _, Report, Verdict};
 use quorate_jepsen_style::history::{History, Outcome};
 use quorate_reports::{Counts, RunDocument, RunReport, text};

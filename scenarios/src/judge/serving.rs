@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_jepsen_style::check::replay::{Call, Recording};
+use quorate_jepsen_style::check::etcd::{Call, Recording};
 use quorate_jepsen_style::check::{Report, Verdict};
 
 use crate::scenario::{Expect, Setup};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Call, Conditions, Error, Found, Header, KeyValue, Keys, Op, Put, Range, Request, Response,
     SECOND, Target,
 };

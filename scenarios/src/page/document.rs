@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_jepsen_style::check::replay::Recording;
+use quorate_jepsen_style::check::etcd::Recording;
 use quorate_reports::RunDocument;
 use quorate_reports::document::{Clock, Fault, LogLine};
 

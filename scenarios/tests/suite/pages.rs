@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate::state::LAYOUT;
 use quorate::storage::sqlite::{Databases, OpenMode, Synchronous};
 use quorate_jepsen_style::check::Report;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Found, Header, Keys, Op, Range, Recording, Request, Response,
 };
 use quorate_reports::{RunDocument, Verdict, page};

@@ -1,8 +1,8 @@
 //! The models and checkers by name. [`TABLE`] has the models of linearizability, and the library
 //! names all other checkers.
 
+use quorate_jepsen_style::check::etcd::{EtcdApi, Recording};
 use quorate_jepsen_style::check::linear::{Bounds, Linearizability, Linearization, Partition};
-use quorate_jepsen_style::check::replay::{EtcdApi, Recording};
 use quorate_jepsen_style::check::{Report, Verdict, guarded, named, names};
 use quorate_jepsen_style::deadline;
 use quorate_jepsen_style::history::{History, Process, Value};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Keys, Op, Plain, Put, Range, Request, Response, Target, Txn, Watcher,
 };
 

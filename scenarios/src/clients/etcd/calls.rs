@@ -9,7 +9,7 @@ use quorate::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate::proto::etcdserverpb::{self as pb, response_op};
 use quorate::proto::{health, v3electionpb as election, v3lockpb as lock};
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Access, Admin, Header, Keys, Op, Place, Plain, Request, Response,
 };
 use sha2::{Digest as _, Sha256};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Admin, Call, Error, Header, Login, Op, Refusal, Request, Response, Time,
 };
 use quorate_jepsen_style::random::Random;

@@ -1,7 +1,7 @@
 //! Random operations on keys. They are drawn near what the store holds, so that conditions often
 //! hold and ranges often have keys.
 
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Compare, Delete, Field, KeyValue, Keys, Op, Put, Range, Relation, Target, Txn,
 };
 

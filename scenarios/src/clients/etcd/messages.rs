@@ -7,7 +7,7 @@ use quorate::proto::etcdserverpb::watch_create_request::FilterType;
 use quorate::proto::etcdserverpb::{self as pb, request_op, response_op};
 use quorate::proto::mvccpb;
 use quorate::transport::was_not_sent;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Compare, Delete, Error, Event, Field, Found, Header, KeyValue, Notice, Op, Put, Range,
     Relation, Response, Target, Txn, Watcher,
 };

@@ -1,5 +1,5 @@
 //! Traffic over the whole etcd API, drawn from a seed and recorded for
-//! [the judge that replays it](quorate_jepsen_style::check::replay).
+//! [the judge that replays it](quorate_jepsen_style::check::etcd).
 //!
 //! The clients know only addresses and the runtime. So they run in a simulation, and in production
 //! against real processes or etcd. The cluster should be new, and nobody else may change its keys.
@@ -46,7 +46,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate::runtime::{self, Instant};
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Access, Admin, Conditions, Error, Header, Keys, Op, Plain, Put, Range, Recording, Request,
     Response, Txn,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{Keys, Op, Plain, Range, Request};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Plain, Range, Request};
 
 use super::client::{Client, Identity};
 

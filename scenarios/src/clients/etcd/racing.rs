@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join;
-use quorate_jepsen_style::check::replay::{Keys, Op, Put, Range, Txn};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Put, Range, Txn};
 
 use super::client::Client;
 

@@ -2,7 +2,7 @@
 //!
 //! Every run has them, whatever kinds of requests its scenario names.
 
-use quorate_jepsen_style::check::replay::{Keys, Op, Put, Range};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Put, Range};
 
 use super::client::Client;
 

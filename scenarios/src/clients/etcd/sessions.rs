@@ -7,7 +7,7 @@ use futures_util::future::{join, join_all};
 use prost::Message as _;
 use quorate::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{Keys, Op, Place, Put, Range, Request, Response, Target};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Place, Put, Range, Request, Response, Target};
 
 use super::client::Client;
 use super::link::decode;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate::runtime::{self, Instant};
-use quorate_jepsen_style::check::replay::{KeyValue, Login, Recording, Time};
+use quorate_jepsen_style::check::etcd::{KeyValue, Login, Recording, Time};
 
 use super::link::Link;
 use super::plan::Plan;

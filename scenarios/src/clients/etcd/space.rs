@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::runtime::{self, Instant};
-use quorate_jepsen_style::check::replay::{Op, Plain, Put, Request, Response};
+use quorate_jepsen_style::check::etcd::{Op, Plain, Put, Request, Response};
 
 use super::client::Client;
 use super::shared::Phase;

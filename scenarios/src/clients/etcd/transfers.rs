@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{Keys, Op, Request, Response, Watcher};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Request, Response, Watcher};
 
 use super::client::Client;
 use super::sessions;

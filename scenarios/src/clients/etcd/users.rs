@@ -1,6 +1,6 @@
 //! Changes of Ann's rights, and the calls of Ann and of clients without a user.
 
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Access, Admin, Keys, Message, Op, Plain, Put, Range, Request, Watcher,
 };
 

@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate::proto::etcdserverpb::{WatchCancelRequest, WatchProgressRequest, WatchRequest};
 use quorate::runtime;
-use quorate_jepsen_style::check::replay::{
+use quorate_jepsen_style::check::etcd::{
     Error, Event, Header, Keys, Message, Notice, Op, Range, Refusal, Request, Response, Time,
     Watcher,
 };
