@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Checker, Composition, Report, Verdict};
-use quorate_jepsen_style::check::{linear::Linearizability, stats::Stats};
+use quorate_jepsen_style::check::{linear::Linearizability, simple::stats::Stats};
 use quorate_jepsen_style::client::{Answer, Client};
 use quorate_jepsen_style::generator::{Ask, Unique, any, forever, from_fn, mix};
 use quorate_jepsen_style::generator::{phases, stagger, time_limit};

@@ -6,38 +6,22 @@
 //! | [`compose`] | [`Composition`]: several checkers by name, assumptions first |
 //! | [`linear`] | linearizability with respect to a [`Model`](crate::model::Model) |
 //! | [`named`](mod@named) | checkers by name |
-//! | [`assumptions`] | assumptions of the other checkers |
 //! | [`cycles`] | isolation of transactions: lists and registers |
 //! | [`etcd`] | the whole etcd API: every field of every response, event and error |
-//! | [`set`], [`queue`], [`counter`] | nothing that was added is lost |
-//! | [`bank`], [`long_fork`] | snapshots: constant totals, and one order of writes for all readers |
-//! | [`unique_ids`] | no id is given twice |
-//! | [`stats`], [`unhandled`] | counts and latencies, and unexpected errors |
-//! | `latency`, `testing` | quantiles, and histories in tests |
+//! | [`simple`] | checkers of one file each: sets, queues, counters, banks, statistics |
 //!
 //! A checker returns one of four verdicts. *Pass* and *fail* are statements about the system.
 //! *Unknown* means that the checker could not decide: a bound was reached, an assumption does not
 //! hold, or the checker panicked. *Not-run* means that it did not look. Neither of the last two
 //! counts as a success.
 
-pub mod assumptions;
-pub mod bank;
 pub mod compose;
-pub mod counter;
 pub mod cycles;
 pub mod etcd;
-mod latency;
 pub mod linear;
-pub mod long_fork;
 pub mod named;
-pub mod queue;
 pub mod report;
-pub mod set;
-pub mod stats;
-#[cfg(test)]
-mod testing;
-pub mod unhandled;
-pub mod unique_ids;
+pub mod simple;
 
 pub use compose::{Composition, guarded};
 pub use named::{example, named, names};

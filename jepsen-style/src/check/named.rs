@@ -1,17 +1,17 @@
 //! Checkers by name, for command lines and scenarios.
 
 use super::Checker;
-use super::assumptions::SingleThreaded;
-use super::bank::{Bank, Overdraft};
-use super::counter::Counter;
 use super::cycles::{IsolationLevel, ListAppend, RwRegister};
 use super::etcd::EtcdApi;
-use super::long_fork::LongFork;
-use super::queue::TotalQueue;
-use super::set::{SetFull, Staleness};
-use super::stats::Stats;
-use super::unhandled::UnhandledErrors;
-use super::unique_ids::UniqueIds;
+use super::simple::assumptions::SingleThreaded;
+use super::simple::bank::{Bank, Overdraft};
+use super::simple::counter::Counter;
+use super::simple::long_fork::LongFork;
+use super::simple::queue::TotalQueue;
+use super::simple::set::{SetFull, Staleness};
+use super::simple::stats::Stats;
+use super::simple::unhandled::UnhandledErrors;
+use super::simple::unique_ids::UniqueIds;
 
 /// A name and its checker.
 type Entry = (&'static str, fn() -> Box<dyn Checker>);

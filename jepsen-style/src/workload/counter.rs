@@ -1,7 +1,7 @@
 //! Adds one to a counter, and reads it.
 
 use super::Workload;
-use crate::check::counter::Counter;
+use crate::check::simple::counter::Counter;
 use crate::generator::{Ask, each, forever, mix};
 
 /// The workload.

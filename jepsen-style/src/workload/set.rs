@@ -2,7 +2,7 @@
 //! must be there.
 
 use super::Workload;
-use crate::check::set::{SetFull, Staleness};
+use crate::check::simple::set::{SetFull, Staleness};
 use crate::generator::{Ask, Unique, each, forever, from_fn, mix};
 
 /// The workload, with ten additions for each read.

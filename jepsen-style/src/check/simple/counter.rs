@@ -6,7 +6,7 @@
 //! read returned can be in it. Every counter respects these bounds, linearizable or not. They cost
 //! one sort.
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Outcome};
 
 /// Judges reads of one counter that started at zero.
@@ -123,9 +123,9 @@ fn judge(reads: &[Read]) -> Report {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, ok, unknown};
     use super::*;
+    use crate::check::Verdict;
     use crate::history::{Operation, Value};
 
     /// Whether some order of the adds and this read explains the read. Adds of unknown outcome may

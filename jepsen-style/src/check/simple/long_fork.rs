@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::deadline;
 use crate::history::{History, Operation, Outcome, Value};
 
@@ -101,9 +101,9 @@ fn forks(mut reads: Vec<Shown<'_>>) -> Vec<String> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, ok};
     use super::*;
+    use crate::check::Verdict;
 
     fn read(place: u32, mask: u8) -> Operation {
         let micros = (0_i64..3).map(|key| {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Operation, Value};
 
 /// Whether an account may be overdrawn.
@@ -91,9 +91,9 @@ fn balances<'a>(read: &'a Operation) -> Result<Vec<(&'a Value, i64)>, String> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, ok};
     use super::*;
+    use crate::check::Verdict;
 
     const BANK: Bank = Bank {
         total: None,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::latency;
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Outcome};
 
 /// Counts operations by function and outcome.
@@ -65,9 +65,9 @@ impl Checker for Stats {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
     use super::super::testing::{failed, history, ok, unknown};
     use super::*;
+    use crate::check::Verdict;
     use crate::history::Value;
 
     #[test]

@@ -2,11 +2,11 @@
 //!
 //! A history that breaks an assumption shows a faulty test, not a faulty system. All other verdicts
 //! on it are meaningless, so these checkers report *unknown* and never fail. Add them to a
-//! [`Composition`](super::Composition) with `assuming`.
+//! [`Composition`](crate::check::Composition) with `assuming`.
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Process};
 
 /// Each process has one open operation at a time, and no operation ends before it begins.
@@ -64,9 +64,9 @@ impl Checker for Substance {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
     use super::super::testing::{history, ok};
     use super::*;
+    use crate::check::Verdict;
     use crate::history::{Operation, Value};
 
     fn read(process: u32, span: (u32, u32)) -> Operation {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Operation};
 
 /// Finds errors that are not in a list.
@@ -50,9 +50,9 @@ impl Checker for UnhandledErrors {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
     use super::super::testing::{failed, history};
     use super::*;
+    use crate::check::Verdict;
     use crate::history::{Details, Value};
 
     fn with_error(error: &str) -> Operation {

@@ -11,7 +11,7 @@
 use rustc_hash::FxHashMap;
 
 use super::latency;
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::deadline;
 use crate::history::{History, Operation, Outcome, Value};
 
@@ -221,9 +221,9 @@ fn first(lines: Vec<String>) -> impl Iterator<Item = String> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, numbers, ok, unknown};
     use super::*;
+    use crate::check::Verdict;
 
     const STRICT: SetFull = SetFull {
         staleness: Staleness::Forbidden,

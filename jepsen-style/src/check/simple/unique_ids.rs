@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::history::{History, Operation, Value};
 
 /// Judges generated ids.
@@ -46,9 +46,9 @@ impl Checker for UniqueIds {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, ok, unknown};
     use super::*;
+    use crate::check::Verdict;
 
     proptest! {
         /// A comparison of all pairs gives the same verdict.

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Report};
+use crate::check::{Checker, Report};
 use crate::deadline;
 use crate::history::{History, Operation, Outcome, Value};
 
@@ -128,9 +128,9 @@ fn judge(
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::Verdict;
     use super::super::testing::{history, numbers, ok, unknown};
     use super::*;
+    use crate::check::Verdict;
 
     #[test]
     fn without_an_empty_queue_a_missing_element_is_unknown() {
