@@ -10,12 +10,7 @@
 //! | [`history`] | operations, their outcomes, readers and the writer |
 //! | [`check`] | verdicts, the [`Checker`](check::Checker) trait and every checker |
 //! | [`model`] | sequential models of systems, for linearizability |
-//! | [`generator`] | the operations of a test: which, when and by whom |
-//! | [`client`] | how a test calls the system, and the meaning of an answer |
-//! | [`interpreter`] | runs a generator against clients on any runtime, and records the history |
-//! | [`threads`] | the interpreter on threads, for real processes |
-//! | [`workload`] | generators with the checkers for them |
-//! | [`nemesis`] | faults and their schedules |
+//! | [`run`] | runs a test: generators, clients, faults and workloads |
 //! | [`deadline`] | time limits for reading and judging |
 //! | [`random`] | random numbers that depend only on a seed |
 //!
@@ -28,13 +23,8 @@
 pub struct Readme;
 
 pub mod check;
-pub mod client;
 pub mod deadline;
-pub mod generator;
 pub mod history;
-pub mod interpreter;
 pub mod model;
-pub mod nemesis;
 pub mod random;
-pub mod threads;
-pub mod workload;
+pub mod run;

@@ -14,13 +14,13 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use quorate_jepsen_style::check::{Checker, Verdict, linear::Linearizability};
-use quorate_jepsen_style::client::{Answer, Client, Pending};
-use quorate_jepsen_style::generator::{self, Ask, Generator, Next, Unique};
 use quorate_jepsen_style::history::{History, Operation, Outcome, Process, Value};
-use quorate_jepsen_style::interpreter::{self, Runtime, Settings};
 use quorate_jepsen_style::model::register::Register;
-use quorate_jepsen_style::nemesis::Package;
 use quorate_jepsen_style::random::Random;
+use quorate_jepsen_style::run::client::{Answer, Client, Pending};
+use quorate_jepsen_style::run::generator::{self, Ask, Generator, Next, Unique};
+use quorate_jepsen_style::run::interpreter::{self, Runtime, Settings};
+use quorate_jepsen_style::run::nemesis::Package;
 
 /// A clock that advances when no task can.
 #[derive(Clone, Default)]

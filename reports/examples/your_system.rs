@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use quorate_jepsen_style::check::{Checker, Composition, Report, Verdict};
 use quorate_jepsen_style::check::{linear::Linearizability, simple::stats::Stats};
-use quorate_jepsen_style::client::{Answer, Client};
-use quorate_jepsen_style::generator::{Ask, Unique, any, forever, from_fn, mix};
-use quorate_jepsen_style::generator::{phases, stagger, time_limit};
 use quorate_jepsen_style::history::{Process, Value};
-use quorate_jepsen_style::interpreter::Settings;
 use quorate_jepsen_style::model::register::Register;
-use quorate_jepsen_style::nemesis::{Fault, Package, Processes, Target};
-use quorate_jepsen_style::threads::{Blocking, run};
+use quorate_jepsen_style::run::client::{Answer, Client};
+use quorate_jepsen_style::run::generator::{Ask, Unique, any, forever, from_fn, mix};
+use quorate_jepsen_style::run::generator::{phases, stagger, time_limit};
+use quorate_jepsen_style::run::interpreter::Settings;
+use quorate_jepsen_style::run::nemesis::{Fault, Package, Processes, Target};
+use quorate_jepsen_style::run::threads::{Blocking, run};
 use quorate_reports::{Exit, RunDocument, RunReport, page};
 
 /// A client: one request, and what its answer means.

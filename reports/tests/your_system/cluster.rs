@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use libtest_mimic::Failed;
-use quorate_jepsen_style::nemesis::{Links, Processes};
+use quorate_jepsen_style::run::nemesis::{Links, Processes};
 use tempfile::TempDir;
 
 use crate::addresses;

@@ -32,7 +32,7 @@ use std::time::Duration;
 use cluster::Cluster;
 use libtest_mimic::{Arguments, Failed, Trial};
 use quorate_jepsen_style::check::Verdict;
-use quorate_jepsen_style::nemesis::{Fault, Package, Processes, Shape, Target};
+use quorate_jepsen_style::run::nemesis::{Fault, Package, Processes, Shape, Target};
 use quorate_reports::{RunDocument, page};
 
 fn main() -> ExitCode {

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_jepsen_style::check::simple::bank::{Bank, Overdraft};
 use quorate_jepsen_style::check::cycles::{IsolationLevel, ListAppend};
+use quorate_jepsen_style::check::simple::bank::{Bank, Overdraft};
 use quorate_jepsen_style::check::{Checker as _, Report, Verdict};
 use quorate_jepsen_style::history::{History, Operation, Outcome, Process};
 

@@ -29,7 +29,7 @@ type Way = (usize, usize);
 ///
 /// ```no_run
 /// use std::process::Command;
-/// use quorate_jepsen_style::nemesis::{Fault, Links, Processes, Shape, Target};
+/// use quorate_jepsen_style::run::nemesis::{Fault, Links, Processes, Shape, Target};
 ///
 /// let addresses = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];
 /// let links = Links::to(addresses.map(|address| address.parse().unwrap())).unwrap();

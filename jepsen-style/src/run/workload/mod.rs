@@ -16,7 +16,7 @@ pub mod register;
 pub mod set;
 
 use crate::check::Checker;
-use crate::generator::Generator;
+use crate::run::generator::Generator;
 
 /// The operations of a test, with the checker for them.
 pub struct Workload {
@@ -41,5 +41,5 @@ pub struct Size {
 
 /// A generator without operations.
 fn nothing() -> Box<dyn Generator> {
-    Box::new(crate::generator::each([]))
+    Box::new(crate::run::generator::each([]))
 }

@@ -3,8 +3,8 @@
 
 use super::{Size, Workload, nothing};
 use crate::check::linear::Linearizability;
-use crate::generator::{Ask, Unique, forever, from_fn, limit, mix, per_key};
 use crate::model::kv::KeyValue;
+use crate::run::generator::{Ask, Unique, forever, from_fn, limit, mix, per_key};
 
 /// The workload.
 pub fn append(size: Size) -> Workload {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::generator::Ask;
 use crate::history::{Name, Value};
+use crate::run::generator::Ask;
 
 /// The nodes of a fault. The nemesis chooses them and records its choice.
 #[derive(Debug, Clone, PartialEq, Eq)]

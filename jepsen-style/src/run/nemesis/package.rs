@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fault::{Fault, Shape, Target};
-use crate::generator::{Generator, any, each, from_fn, stagger};
+use crate::run::generator::{Generator, any, each, from_fn, stagger};
 
 /// Faults of one kind, with the operations that end them.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,12 +6,12 @@
 //! ```
 //! use std::sync::{Arc, Mutex};
 //! use quorate_jepsen_style::check::{Checker, Verdict, linear::Linearizability};
-//! use quorate_jepsen_style::client::{Answer, Client};
-//! use quorate_jepsen_style::generator::{Ask, each};
+//! use quorate_jepsen_style::run::client::{Answer, Client};
+//! use quorate_jepsen_style::run::generator::{Ask, each};
 //! use quorate_jepsen_style::history::{Process, Value};
-//! use quorate_jepsen_style::interpreter::Settings;
+//! use quorate_jepsen_style::run::interpreter::Settings;
 //! use quorate_jepsen_style::model::register::Register;
-//! use quorate_jepsen_style::threads::{Blocking, run};
+//! use quorate_jepsen_style::run::threads::{Blocking, run};
 //!
 //! let store = Arc::new(Mutex::new(Value::Nil)); // The system under test.
 //! let mut clients = |_: Process| -> Box<dyn Client> {
@@ -38,11 +38,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use crate::client::{Answer, Client, Clients, Pending};
 use crate::deadline::now;
-use crate::generator::{Ask, Generator};
 use crate::history::{Event, History, PairError};
-use crate::interpreter::{self, Runtime, Settings};
+use crate::run::client::{Answer, Client, Clients, Pending};
+use crate::run::generator::{Ask, Generator};
+use crate::run::interpreter::{self, Runtime, Settings};
 
 /// Runs `generator` against the clients of `clients` in real time, and passes every event to
 /// `journal` at once. See [`interpreter::run`].
@@ -141,8 +141,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generator::{forever, limit, stagger};
     use crate::history::{Operation, Process, Value};
+    use crate::run::generator::{forever, limit, stagger};
 
     #[test]
     fn calls_that_block_do_not_wait_for_each_other() {

@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::check::simple::counter::Counter;
-use crate::generator::{Ask, each, forever, mix};
+use crate::run::generator::{Ask, each, forever, mix};
 
 /// The workload.
 pub fn counter() -> Workload {

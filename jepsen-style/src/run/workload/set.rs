@@ -3,7 +3,7 @@
 
 use super::Workload;
 use crate::check::simple::set::{SetFull, Staleness};
-use crate::generator::{Ask, Unique, each, forever, from_fn, mix};
+use crate::run::generator::{Ask, Unique, each, forever, from_fn, mix};
 
 /// The workload, with ten additions for each read.
 pub fn set() -> Workload {

@@ -2,9 +2,9 @@
 
 use super::{Size, Workload, nothing};
 use crate::check::linear::Linearizability;
-use crate::generator::{Ask, forever, from_fn, limit, mix, per_key};
 use crate::history::Value;
 use crate::model::register::CasRegister;
+use crate::run::generator::{Ask, forever, from_fn, limit, mix, per_key};
 
 /// There are few values, so that some comparisons succeed.
 const VALUES: u64 = 5;

@@ -7,11 +7,11 @@ use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Fault, Links, Target};
-use crate::client::{Answer, Client};
-use crate::generator::Ask;
 use crate::history::Value;
 use crate::random::Random;
-use crate::threads::Blocking;
+use crate::run::client::{Answer, Client};
+use crate::run::generator::Ask;
+use crate::run::threads::Blocking;
 
 /// Processes that run until this is dropped.
 ///
@@ -24,8 +24,8 @@ use crate::threads::Blocking;
 ///
 /// ```
 /// use std::process::Command;
-/// use quorate_jepsen_style::generator::Ask;
-/// use quorate_jepsen_style::nemesis::{Fault, Target, processes::Processes};
+/// use quorate_jepsen_style::run::generator::Ask;
+/// use quorate_jepsen_style::run::nemesis::{Fault, Target, processes::Processes};
 ///
 /// let node = || {
 ///     let mut command = Command::new("sleep");

@@ -7,7 +7,7 @@
 //! | [`processes`] | [`Processes`]: real processes that are killed, paused and started |
 //! | [`links`] | [`Links`]: links between real processes that are cut |
 //!
-//! A nemesis is a [`Client`](crate::client::Client) for
+//! A nemesis is a [`Client`](crate::run::client::Client) for
 //! [`Process::Nemesis`](crate::history::Process::Nemesis). It injects faults in a simulator or into
 //! real processes; this crate has one for processes of this machine. Its answer is recorded like
 //! that of any other operation: *ok* if the fault is active, *failed* if it could not be injected.

@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::client::{Answer, Client, Clients, Pending};
-use crate::generator::{Ask, Context, Generator, Next};
 use crate::history::{
     Details, Event, EventKind, History, Operation, Outcome, PairError, Pairing, Process, Value,
 };
 use crate::random::Random;
+use crate::run::client::{Answer, Client, Clients, Pending};
+use crate::run::generator::{Ask, Context, Generator, Next};
 
 /// The environment of a run.
 pub trait Runtime: Send + Sync {

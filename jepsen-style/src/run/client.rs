@@ -3,8 +3,8 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use crate::generator::Ask;
 use crate::history::{Outcome, Process, Value};
+use crate::run::generator::Ask;
 
 /// A boxed future. The clients of a run have different types.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
