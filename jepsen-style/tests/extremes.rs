@@ -16,7 +16,7 @@ use quorate_jepsen_style::model::lock::{Ends, Lock};
 const MAX: i64 = i64::MAX;
 const MIN: i64 = i64::MIN;
 
-/// Sequential operations: function, argument and answer.
+/// Sequential operations: function, argument and response.
 fn history(operations: &[(&str, Value, Value)]) -> History {
     let event = |kind, function: &str, value: &Value| Event {
         process: Process::Client(1),
@@ -45,8 +45,8 @@ fn add(number: i64) -> (&'static str, Value, Value) {
     ("add", number.into(), Value::Nil)
 }
 
-fn shows(answer: impl Into<Value>) -> (&'static str, Value, Value) {
-    ("read", Value::Nil, answer.into())
+fn shows(response: impl Into<Value>) -> (&'static str, Value, Value) {
+    ("read", Value::Nil, response.into())
 }
 
 #[test]

@@ -17,7 +17,7 @@ use quorate_jepsen_style::check::{Checker, Verdict, linear::Linearizability};
 use quorate_jepsen_style::history::{History, Operation, Outcome, Process, Value};
 use quorate_jepsen_style::model::register::Register;
 use quorate_jepsen_style::random::Random;
-use quorate_jepsen_style::run::client::{Answer, Client, Pending};
+use quorate_jepsen_style::run::client::{Client, Pending, Response};
 use quorate_jepsen_style::run::generator::{self, Ask, Generator, Next, Unique};
 use quorate_jepsen_style::run::interpreter::{self, Runtime, Settings};
 use quorate_jepsen_style::run::nemesis::Package;
@@ -102,7 +102,7 @@ impl Virtual {
     }
 }
 
-/// A register with a delay that sometimes loses its answer.
+/// A register with a delay that sometimes loses its response.
 struct Slow {
     runtime: Virtual,
     register: Arc<Mutex<Value>>,
@@ -111,7 +111,7 @@ struct Slow {
 }
 
 impl Client for Slow {
-    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Answer> {
+    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Response> {
         let mut time = || Duration::from_micros(100 + self.random.below(900));
         let (before, after) = (time(), time());
         let is_lost = self.random.below(10) == 0;
@@ -124,18 +124,18 @@ impl Client for Slow {
                     self.register.lock().unwrap().clone_from(&ask.input);
                     ask.input.clone()
                 }
-                _ => return Answer::ok("done"),
+                _ => return Response::ok("done"),
             };
             self.runtime.sleep(after).await;
             if is_lost {
-                let answer = Answer::unknown("timeout");
+                let response = Response::unknown("timeout");
                 return if ask.function == "read" {
-                    answer.of_read()
+                    response.of_read()
                 } else {
-                    answer
+                    response
                 };
             }
-            Answer::ok(output).from_node("n1")
+            Response::ok(output).from_node("n1")
         })
     }
 }
@@ -170,29 +170,29 @@ fn run(seed: u64, generator: &mut dyn Generator, lies: bool) -> (History, usize)
         seed,
         timeout: Duration::from_secs(1),
     };
-    let mut journalled = 0;
-    let mut journal = |_: &_| journalled += 1;
+    let mut recorded = 0;
+    let mut recorder = |_: &_| recorded += 1;
     let history = runtime
         .block_on(interpreter::run(
             &runtime,
             &settings,
             &mut clients,
             generator,
-            &mut journal,
+            &mut recorder,
         ))
         .unwrap();
-    (history, journalled)
+    (history, recorded)
 }
 
 #[test]
 fn the_same_seed_gives_the_same_history() {
-    let (first, journalled) = run(7, &mut *workload(200), false);
+    let (first, recorded) = run(7, &mut *workload(200), false);
     let (second, _) = run(7, &mut *workload(200), false);
     let (other, _) = run(8, &mut *workload(200), false);
     assert_eq!(first, second);
     assert_ne!(first, other);
     assert_eq!(first.len(), 200);
-    assert_eq!(first.events().len(), journalled);
+    assert_eq!(first.events().len(), recorded);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn reserved_clients_run_only_their_own_operations() {
 
 /// The steps of a generator that is asked several times, with one free client and no open
 /// operation.
-fn answers(generator: &mut dyn Generator, times: usize) -> Vec<Next> {
+fn responses(generator: &mut dyn Generator, times: usize) -> Vec<Next> {
     let mut random = Random::new(1);
     let mut ask = |_| {
         generator.next(&mut generator::Context {
@@ -317,7 +317,7 @@ fn answers(generator: &mut dyn Generator, times: usize) -> Vec<Next> {
 fn a_mix_follows_its_weights_and_skips_weight_zero() {
     let of = |function: &str| Box::new(generator::forever(Ask::new(function)));
     let mut mix = generator::mix(vec![(0, of("never")), (1, of("seldom")), (3, of("often"))]);
-    let asked = answers(&mut mix, 4000);
+    let asked = responses(&mut mix, 4000);
     let count = |function: &str| {
         let is_it = |next: &&Next| matches!(next, Next::Ask(_, ask) if ask.function == function);
         asked.iter().filter(is_it).count()
@@ -336,7 +336,7 @@ fn a_time_limit_ends_although_no_operation_completes() {
     let by_nemesis = generator::from_fn(|_| Some(Ask::new("start"))).by_nemesis();
     let mut limited = generator::time_limit(Duration::from_secs(3), by_nemesis);
     assert_eq!(
-        answers(&mut limited, 1),
+        responses(&mut limited, 1),
         [Next::Wait(Duration::from_secs(3))]
     );
 }
@@ -386,17 +386,17 @@ fn the_generator_of_a_key_receives_only_its_own_completions() {
     }
 }
 
-/// A client that never answers.
+/// A client that never responds.
 struct Silent;
 
 impl Client for Silent {
-    fn invoke<'a>(&'a mut self, _: &'a Ask) -> Pending<'a, Answer> {
+    fn invoke<'a>(&'a mut self, _: &'a Ask) -> Pending<'a, Response> {
         Box::pin(std::future::pending())
     }
 }
 
 #[test]
-fn a_run_ends_after_its_timeout_without_any_answer() {
+fn a_run_ends_after_its_timeout_without_any_response() {
     let runtime = Virtual::default();
     let settings = Settings {
         clients: 3,

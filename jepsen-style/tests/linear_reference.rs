@@ -21,7 +21,7 @@ use quorate_jepsen_style::history::{
 use quorate_jepsen_style::model::lock::{Ends, Lock};
 use quorate_jepsen_style::model::{Model, kv, map, register};
 
-/// A function that a test calls, with the answers that it may get, in EDN.
+/// A function that a test calls, with the responses that it may get, in EDN.
 struct Question {
     function: &'static str,
     key: &'static str,
@@ -129,7 +129,7 @@ impl<'a> Maker<'a> {
     }
 }
 
-/// A history with random answers.
+/// A history with random responses.
 fn any_history(questions: &[Question], draws: &[Draw]) -> History {
     let mut maker = Maker::new(questions, 3);
     for &(process, question, output, outcome) in draws {
@@ -147,8 +147,8 @@ fn any_history(questions: &[Question], draws: &[Draw]) -> History {
     maker.finish()
 }
 
-/// A history with the answers of the model. Each operation takes effect between its invocation and
-/// its return.
+/// A history with the responses of the model. Each operation takes effect between its invocation
+/// and its return.
 fn true_history<M: Model>(model: &M, questions: &[Question], draws: &[Draw]) -> History {
     let mut maker = Maker::new(questions, 5);
     let mut states: BTreeMap<Value, M::State> = BTreeMap::new();
@@ -170,7 +170,7 @@ fn true_history<M: Model>(model: &M, questions: &[Question], draws: &[Draw]) -> 
                     || operation.outcome == Outcome::Unknown && choice % 2 == 0;
                 let object = model.object(&operation).cloned().unwrap_or_default();
                 let state = states.entry(object).or_insert_with(|| model.init());
-                let mut answer = None;
+                let mut response = None;
                 for shift in 0..outputs.len() {
                     let output = edn(outputs[(choice as usize + shift) % outputs.len()]);
                     operation.output.clone_from(&output);
@@ -185,21 +185,22 @@ fn true_history<M: Model>(model: &M, questions: &[Question], draws: &[Draw]) -> 
                         Some(None) => continue,
                         None => {}
                     }
-                    answer = Some(output);
+                    response = Some(output);
                     break;
                 }
-                if answer.is_none() {
+                if response.is_none() {
                     maker.operations[number].outcome = Outcome::Failed;
                 }
-                effect.insert(process, answer);
+                effect.insert(process, response);
             }
-            (Some(_), Some(answer)) => {
-                maker.complete(process, answer.unwrap_or_default());
+            (Some(_), Some(response)) => {
+                maker.complete(process, response.unwrap_or_default());
                 effect.remove(&process);
             }
         }
     }
-    // An operation that took effect without an answer stays open, like one whose answer was lost.
+    // An operation that took effect without a response stays open, like one whose response was
+    // lost.
     maker.finish()
 }
 
@@ -254,7 +255,7 @@ fn try_all<M: Model>(
     false
 }
 
-/// Whether `order` respects real time, is complete and explains every answer.
+/// Whether `order` respects real time, is complete and explains every response.
 fn is_order<M: Model>(model: &M, history: &History, order: &[usize]) -> bool {
     let operations = history.operations();
     let mut states: BTreeMap<Value, M::State> = BTreeMap::new();
@@ -348,7 +349,7 @@ fn is_right<M: Model>(
     if explanation.prefix > shown().count() + 1 {
         return Err("an operation of the prefix is not shown".into());
     }
-    // If the culprit is in the order, it stands there without its answer.
+    // If the culprit is in the order, it stands there without its response.
     let mut before = prefix(model, history, object, end).into_operations();
     for operation in before
         .iter_mut()
@@ -375,7 +376,7 @@ fn is_right<M: Model>(
             .ok_or("an operation without a call is placed")?;
         *state = model
             .step(state, &call)
-            .ok_or("the order does not explain an answer")?;
+            .ok_or("the order does not explain a response")?;
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ use quorate_reports::page;
 /// How often each page is opened.
 const ROUNDS: usize = 9;
 
-/// Moves the view back and forth for sixty frames. Answers the time between frames and what scripts
+/// Moves the view back and forth for sixty frames. Returns the time between frames and what scripts
 /// took of it, each in milliseconds.
 const MOVE: &str = "new Promise(done => {
   const view = document.getElementById('view');

@@ -15,7 +15,7 @@ use quorate_jepsen_style::check::{Checker, Composition, Report, Verdict};
 use quorate_jepsen_style::check::{linear::Linearizability, simple::stats::Stats};
 use quorate_jepsen_style::history::{Process, Value};
 use quorate_jepsen_style::model::register::Register;
-use quorate_jepsen_style::run::client::{Answer, Client};
+use quorate_jepsen_style::run::client::{Client, Response};
 use quorate_jepsen_style::run::generator::{Ask, Unique, any, forever, from_fn, mix};
 use quorate_jepsen_style::run::generator::{phases, stagger, time_limit};
 use quorate_jepsen_style::run::interpreter::Settings;
@@ -23,8 +23,8 @@ use quorate_jepsen_style::run::nemesis::{Fault, Package, Processes, Target};
 use quorate_jepsen_style::run::threads::{Blocking, run};
 use quorate_reports::{Exit, RunDocument, RunReport, page};
 
-/// A client: one request, and what its answer means.
-fn call(endpoint: &str, ask: &Ask) -> Answer {
+/// A client: one request, and what its response means.
+fn call(endpoint: &str, ask: &Ask) -> Response {
     let (value, is_read) = (ask.input.to_string(), ask.function == "read");
     let mut etcdctl = Command::new("etcdctl");
     etcdctl.args(["--command-timeout=2s", "--endpoints", endpoint]);
@@ -35,11 +35,11 @@ fn call(endpoint: &str, ask: &Ask) -> Answer {
     match etcdctl.output() {
         Ok(output) if output.status.success() => {
             let text = String::from_utf8_lossy(&output.stdout);
-            Answer::ok(text.trim().parse().map_or(Value::Nil, Value::Integer))
+            Response::ok(text.trim().parse().map_or(Value::Nil, Value::Integer))
         }
         // A read changes nothing. A write may have taken effect before the store was killed.
-        _ if is_read => Answer::failed("no answer"),
-        _ => Answer::unknown("no answer"),
+        _ if is_read => Response::failed("no response"),
+        _ => Response::unknown("no response"),
     }
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn test(
         }
     };
     let history = run(&Settings::of(4), &mut clients, &mut phases, &mut |_| ())?;
-    // The checkers, and the page. Without a single answer the verdict is unknown.
+    // The checkers, and the page. Without a single response the verdict is unknown.
     let register = || Linearizability::of(Register::default());
     let checkers = Composition::new().with("register", register());
     let report = checkers.with("stats", Stats).check(&history);

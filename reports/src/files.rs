@@ -85,7 +85,7 @@ pub fn create(folder: &Path) -> Result<(), Problem> {
     fs::create_dir_all(folder).map_err(|error| at(folder, error))
 }
 
-/// The files of a folder that end so, by name. Links are not followed.
+/// The files of a folder with one of these extensions, by name. Links are not followed.
 ///
 /// # Errors
 /// The folder cannot be read.

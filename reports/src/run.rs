@@ -63,7 +63,7 @@ impl RunReport {
             world: String::new(),
             verdict: report.verdict,
             reason: report.reason.clone(),
-            evidence: report.witness.clone(),
+            evidence: report.evidence.clone(),
             trace_digest: String::new(),
             trace_events: 0,
             simulated_seconds: 0.0,

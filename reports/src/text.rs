@@ -42,11 +42,11 @@ pub fn page(report: &RunReport) -> String {
 }
 
 /// A failure in a few lines: the verdict, what was allowed, and the operations that prove it. The
-/// answer is empty if no checker named the operation with the wrong answer.
+/// response is empty if no checker named the operation with the wrong response.
 #[must_use]
 pub fn proof(document: &RunDocument) -> Option<String> {
     let (finding, operations) = (document.finding.as_ref()?, document.operations.as_ref()?);
-    let mut parts = finding.witnesses.iter().map(|witness| witness.part);
+    let mut parts = finding.evidence.iter().map(|item| item.part);
     if !parts.any(|part| part == Part::Wrong) {
         return None;
     }
@@ -60,11 +60,11 @@ pub fn proof(document: &RunDocument) -> Option<String> {
     }
     // Open operations do not help to understand what was read.
     let is_read = !finding.allowed.is_empty();
-    let shown = finding.witnesses.iter();
-    for witness in shown.filter(|witness| !is_read || witness.part != Part::Open) {
-        let number = witness.operation as usize;
-        let part = match witness.part {
-            Part::Wrong | Part::Blamed => "  <- the wrong answer",
+    let shown = finding.evidence.iter();
+    for item in shown.filter(|item| !is_read || item.part != Part::Open) {
+        let number = item.operation as usize;
+        let part = match item.part {
+            Part::Wrong | Part::Blamed => "  <- the wrong response",
             Part::Wrote => "  <- wrote what was read",
             Part::Replaced => "  <- had replaced it",
             Part::Open => "  <- was open",

@@ -28,10 +28,10 @@
   const nodes = run.nodes ?? [];
   const faults = (run.faults ?? []).map(fault => ({ ...fault, to: fault.to ?? run.end }));
   const messages = run.messages ?? [];
-  const witnesses = run.finding?.witnesses ?? [];
-  const bad = witnesses.find(witness => ['wrong', 'blamed'].includes(witness.part))?.operation ?? -1;
+  const evidenceItems = run.finding?.evidence ?? [];
+  const bad = evidenceItems.find(item => ['wrong', 'blamed'].includes(item.part))?.operation ?? -1;
   /** The operation that is shown first. */
-  const culprit = bad >= 0 ? bad : witnesses[0]?.operation ?? -1;
+  const culprit = bad >= 0 ? bad : evidenceItems[0]?.operation ?? -1;
   const end = Math.max(1, run.end);
 
   async function unpack(text) {
@@ -81,9 +81,9 @@
     : took < 1e3 ? `${Math.round(took)} µs`
     : took < 1e6 ? `${(took / 1e3).toFixed(1)} ms`
     : `${(took / 1e6).toFixed(2)} s`;
-  const answer = i => (ops.outcome[i] === 0 ? (ops.answered[i] ? ` → ${ops.answered[i]}` : '') : ` → ${OUTCOMES[ops.outcome[i]]}`);
+  const response = i => (ops.outcome[i] === 0 ? (ops.answered[i] ? ` → ${ops.answered[i]}` : '') : ` → ${OUTCOMES[ops.outcome[i]]}`);
   const ask = i => ops.functions[ops.kind[i]] + (ops.asked[i] && ` ${ops.asked[i]}`);
-  const say = i => ask(i) + answer(i);
+  const say = i => ask(i) + response(i);
   const whoIs = i => `client ${ops.process[i]}`;
 
   function model(i) {
@@ -97,10 +97,10 @@
       const before = states[earlier?.length ? earlier[place[i]] : state[place[i] - 1]];
       return before === after ? `${before}, unchanged` : `${before}, then ${after}`;
     }
-    if (i === bad) return 'the wrong answer';
+    if (i === bad) return 'the wrong response';
     if (ops.outcome[i] === 1) return 'failed, so it changed nothing';
     if (ops.outcome[i] === 2) return 'not in the order: nobody saw an effect';
-    if (bad >= 0 && ops.called[i] >= wrongEnd) return 'not judged: it began after the wrong answer';
+    if (bad >= 0 && ops.called[i] >= wrongEnd) return 'not judged: it began after the wrong response';
     return 'not in the order that was found';
   }
 
@@ -110,7 +110,7 @@
       ops.took[i] === 0 && ops.called[i] === run.end ? ['returned', 'never']
         : [ops.outcome[i] === 2 ? 'gave up' : 'returned', `${clock(ops.called[i] + ops.took[i])}, after ${long(ops.took[i])}`],
       ['asked', ask(i)],
-      [ops.outcome[i] === 0 ? 'answer' : OUTCOMES[ops.outcome[i]], ops.answered[i] || (ops.outcome[i] === 0 ? 'done' : 'no reason was told')],
+      [ops.outcome[i] === 0 ? 'response' : OUTCOMES[ops.outcome[i]], ops.answered[i] || (ops.outcome[i] === 0 ? 'done' : 'no reason was told')],
       ['node', ops.nodes[ops.node[i]] ?? 'not recorded'],
       ['model', model(i)],
     ];
@@ -255,7 +255,7 @@
     if (wrongEnd !== null) {
       const at = x(wrongEnd);
       const moment = run.clock === 'events' ? clock(wrongEnd) : `${short(wrongEnd, SECOND / 1000)}${UNIT}`;
-      const what = bad >= 0 ? 'wrong answer' : `${run.finding.check || 'check'} ${run.run.verdict === 'fail' ? 'failed' : 'unknown'}`;
+      const what = bad >= 0 ? 'wrong response' : `${run.finding.check || 'check'} ${run.run.verdict === 'fail' ? 'failed' : 'unknown'}`;
       const words = `${moment}: ${what}${run.finding.node ? ` on ${run.finding.node}` : ''}`;
       const { y, h } = rows.find(row => row.kind === 'faults');
       box(colour.bad, Math.round(at), top, 1, height - top - 18);
@@ -291,7 +291,7 @@
     }
   }
 
-  /** The process that a row belongs to in this view: that of the wrong answer, or of the middle. */
+  /** The process that a row belongs to in this view: that of the wrong response, or of the middle. */
   function processOf(row) {
     const lane = rowsOf[row];
     const isBad = bad >= 0 && ops.row[bad] === row && ops.called[bad] < view.to && right(bad) > view.from;
@@ -314,7 +314,7 @@
 
   let overview = null;
   const painters = {
-    /** The whole run, small: answers over time, faults, and where the view is. */
+    /** The whole run, small: responses over time, faults, and where the view is. */
     whole(row) {
       const w = width - gutter;
       const at = time => gutter + (time / end) * w;
@@ -541,13 +541,13 @@
     }
   }
 
-  /** Room for the words of the wrong answer, which stand before its bar if they do not fit inside. */
+  /** Room for the words of the wrong response, which stand before its bar if they do not fit inside. */
   const reserved = () => (fits(say(bad), x(right(bad)) - x(ops.called[bad]) - 4) ? 0 : wide(say(bad)) + 8);
 
-  /** The wrong answer and the other evidence: on top of everything. */
+  /** The wrong response and the other evidence: on top of everything. */
   function proof(row, { lane, first, last, top, tall }) {
     const size = i => Math.max(4, x(right(i)) - x(ops.called[i]));
-    for (const { operation: i } of witnesses)
+    for (const { operation: i } of evidenceItems)
       if (ops.row[i] === row && i !== bad && shown[i]) box(colour.bad, x(ops.called[i]), top + tall, size(i), 2);
     if (bad < 0 || ops.row[bad] !== row) return;
     const left = x(ops.called[bad]);
@@ -875,7 +875,7 @@
     );
     const hollow = run.order ? 'hollow: not in the order' : 'hollow: nobody knows if it took effect';
     part(swatch('borderColor', 'var(--soft)'), hollow);
-    if (witnesses.length) part(swatch('borderBottom', '2px solid var(--bad)'), 'underlined: evidence');
+    if (evidenceItems.length) part(swatch('borderBottom', '2px solid var(--bad)'), 'underlined: evidence');
     colourNow();
   }
 

@@ -14,7 +14,7 @@ use quorate_jepsen_style::history::{Event, EventKind, History, Name, Pairing, Pr
 use quorate_jepsen_style::model::lock::{Ends, Lock};
 use quorate_jepsen_style::model::{Model, kv, map, register};
 
-/// The functions with their arguments and answers in EDN.
+/// The functions with their arguments and responses in EDN.
 const WORDS: &[(&str, &[&str])] = &[
     ("read", &["nil", "1", "2", "[1 2]", "\"12\"", "{1 2}"]),
     ("write", &["1", "2", "3"]),

@@ -65,7 +65,7 @@ pub struct Report {
     /// The evidence that a person should read first, one line each: operations, edges of a cycle,
     /// states.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub witness: Vec<String>,
+    pub evidence: Vec<String>,
     /// Where and when the guarantee was broken, as far as the checker knows.
     #[serde(skip)]
     pub origin: Box<Origin>,
@@ -83,7 +83,7 @@ impl Report {
         Self {
             verdict,
             reason: reason.into(),
-            witness: Vec::new(),
+            evidence: Vec::new(),
             origin: Box::default(),
             details: BTreeMap::new(),
             parts: BTreeMap::new(),
@@ -119,8 +119,8 @@ impl Report {
 
     /// Adds lines of evidence.
     #[must_use]
-    pub fn with_witness(mut self, lines: impl IntoIterator<Item = String>) -> Self {
-        self.witness.extend(lines);
+    pub fn with_evidence(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+        self.evidence.extend(lines);
         self
     }
 
@@ -195,7 +195,7 @@ fn write_indented(
         write!(formatter, ": {}", report.reason)?;
     }
     let deeper = format!("{indent}  ");
-    for line in &report.witness {
+    for line in &report.evidence {
         write!(formatter, "\n{deeper}{line}")?;
     }
     for (name, part) in &report.parts {

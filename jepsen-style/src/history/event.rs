@@ -51,7 +51,7 @@ pub struct Event {
     pub function: Name,
     /// The object of the operation, if the recording has it apart from the value.
     pub key: Value,
-    /// The argument of an invocation, or the answer of a completion.
+    /// The argument of an invocation, or the response of a completion.
     pub value: Value,
     /// Nanoseconds since the start of the run, or 0 if the recording has no clock.
     pub nanoseconds: u64,

@@ -1,9 +1,9 @@
-//! Histories: the operations of a run with their answers and their order.
+//! Histories: the operations of a run with their responses and their order.
 //!
 //! | file | noun |
 //! |---|---|
 //! | [`text`] | [`Text`], a string that is stored inline when short; [`Name`], a shared string |
-//! | [`value`] | [`Value`], an argument or an answer: any value of JSON or EDN |
+//! | [`value`] | [`Value`], an argument or a response: any value of JSON or EDN |
 //! | [`op`] | [`Operation`], [`Process`], [`Outcome`], [`Moment`] |
 //! | [`event`] | [`Event`], one line of a log: an invocation or a completion |
 //! | [`pair`] | [`Pairing`], which combines events to operations |

@@ -69,13 +69,13 @@ pub struct Operation {
     pub key: Value,
     /// The argument.
     pub input: Value,
-    /// The answer, or [`Value::Nil`] if there is none.
+    /// The response, or [`Value::Nil`] if there is none.
     pub output: Value,
     /// The outcome.
     pub outcome: Outcome,
     /// The moment of the invocation.
     pub invoked: Moment,
-    /// The moment when the process stopped waiting: with an answer, with a failure, or without
+    /// The moment when the process stopped waiting: with a response, with a failure, or without
     /// knowing the outcome. `None` if the recording ends earlier. Use [`Operation::returned`] to
     /// order operations.
     pub ended: Option<Moment>,

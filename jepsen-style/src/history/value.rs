@@ -1,4 +1,4 @@
-//! Arguments and answers of operations.
+//! Arguments and responses of operations.
 //!
 //! [`Value`] represents every value of JSON and EDN in 24 bytes, because a history of a million
 //! operations holds several millions of them. Order and equality are total (floats are compared by

@@ -1,6 +1,6 @@
 //! Keys with string values: `get`, `put` and `append`. Each key is an object of its own.
 //!
-//! A key that was never written holds the empty string. The answer of a `get` starts with
+//! A key that was never written holds the empty string. The response of a `get` starts with
 //! everything that the key held since the last `put`. This makes a `get` a [goal](Model::is_goal),
 //! and most appends find their place without a search.
 

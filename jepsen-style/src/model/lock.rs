@@ -1,5 +1,5 @@
-//! A lock with fencing tokens: `acquire` (answer: the token of the grant), `release`, and `use` of
-//! a token at the resource that the lock protects (answer: whether the resource accepted it).
+//! A lock with fencing tokens: `acquire` (response: the token of the grant), `release`, and `use`
+//! of a token at the resource that the lock protects (response: whether the resource accepted it).
 //!
 //! There are two kinds of locks. A lock that is held until its release never has two holders. A
 //! lock that expires may seem held to a client that was paused. In that case the tokens protect the
@@ -65,7 +65,7 @@ impl Model for Lock {
     fn call(&self, operation: &Operation) -> Result<Option<Call>, String> {
         let process = operation.process;
         Ok(Some(match operation.function.as_str() {
-            // Locks without fencing answer no token.
+            // Locks without fencing return no token.
             "acquire" => Call::Acquire(process, operation.output.as_integer()),
             "release" => Call::Release(process),
             "use" => {

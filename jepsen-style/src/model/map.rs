@@ -23,7 +23,7 @@ pub enum Step {
     Write(Value, Value),
 }
 
-/// The steps of a transaction. Reads without an answer are left out.
+/// The steps of a transaction. Reads without a response are left out.
 pub type Call = Vec<Step>;
 
 impl Model for MultiKeyMap {

@@ -1,4 +1,4 @@
-//! Sequential models of systems: a state, and the effect and answer of each call.
+//! Sequential models of systems: a state, and the effect and response of each call.
 //!
 //! | file | noun |
 //! |---|---|
@@ -55,7 +55,7 @@ use crate::history::{Operation, Value};
 pub trait Model: Send + Sync {
     /// The state of the system.
     type State: Clone + Eq + Hash;
-    /// A call with its answer, or without one if the outcome is unknown.
+    /// A call with its response, or without one if the outcome is unknown.
     type Call: Clone + Eq + Hash + Send + Sync;
 
     /// The initial state.
@@ -65,12 +65,12 @@ pub trait Model: Send + Sync {
     /// happen.
     ///
     /// `Ok(None)` means that the operation says nothing about the system, for example a read
-    /// without an answer. An error means that the history does not fit the model, and the verdict
+    /// without a response. An error means that the history does not fit the model, and the verdict
     /// is *unknown*.
     fn call(&self, operation: &Operation) -> Result<Option<Self::Call>, String>;
 
-    /// Returns the state after `call`, or `None` if the recorded answer is wrong in `state`. A call
-    /// of unknown outcome has no answer that could be wrong.
+    /// Returns the state after `call`, or `None` if the recorded response is wrong in `state`. A
+    /// call of unknown outcome has no response that could be wrong.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 
     /// The object that an operation is about. Objects are judged separately, because a history is
@@ -80,28 +80,28 @@ pub trait Model: Send + Sync {
         None
     }
 
-    /// Whether `call` never changes the state. The search places such a call as soon as its answer
-    /// is right, and tries nothing else.
+    /// Whether `call` never changes the state. The search places such a call as soon as its
+    /// response is right, and tries nothing else.
     fn is_read_only(&self, call: &Self::Call) -> bool {
         let _ = call;
         false
     }
 
-    /// Whether the answer of `call` excludes many earlier states, so that [`Model::can_reach`] is
+    /// Whether the response of `call` excludes many earlier states, so that [`Model::can_reach`] is
     /// worth asking.
     fn is_goal(&self, call: &Self::Call) -> bool {
         let _ = call;
         false
     }
 
-    /// Whether some calls can lead from `state` to a state in which the answer of `goal` is right.
-    /// Calls that [reset](Model::resets) the state for `goal` are not considered.
+    /// Whether some calls can lead from `state` to a state in which the response of `goal` is
+    /// right. Calls that [reset](Model::resets) the state for `goal` are not considered.
     fn can_reach(&self, state: &Self::State, goal: &Self::Call) -> bool {
         let _ = (state, goal);
         true
     }
 
-    /// Whether `call` can make the answer of `goal` possible whatever the state before it was.
+    /// Whether `call` can make the response of `goal` possible whatever the state before it was.
     fn resets(&self, call: &Self::Call, goal: &Self::Call) -> bool {
         let _ = (call, goal);
         true
@@ -109,7 +109,7 @@ pub trait Model: Send + Sync {
 
     /// Decides the history of one object without a search, if an algorithm for histories of this
     /// kind is known. `calls` are in the order of their invocations. Open calls are of unknown
-    /// outcome and have no answer.
+    /// outcome and have no response.
     fn decide(&self, calls: &[Timed<Self::Call>]) -> Option<Decision> {
         let _ = calls;
         None
@@ -162,8 +162,8 @@ impl<C> Timed<C> {
 /// The result of [`Model::decide`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// There is an order that explains every answer.
+    /// There is an order that explains every response.
     Linearizable,
-    /// No order explains every answer, for this reason.
+    /// No order explains every response, for this reason.
     Illegal(String),
 }

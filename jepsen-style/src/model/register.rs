@@ -1,6 +1,6 @@
-//! A register holds one value: `read` (answer: the value), `write` (argument: the value), `cas`
+//! A register holds one value: `read` (response: the value), `write` (argument: the value), `cas`
 //! (argument: `[expected new]`). A `cas` that is answered `false` did not find the expected value.
-//! Any other answer means that it did.
+//! Any other response means that it did.
 //!
 //!
 //! If all written values differ, a read tells which write it saw, and sorting decides the history

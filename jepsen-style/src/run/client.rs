@@ -1,4 +1,4 @@
-//! Clients: how a test calls the system, and what an answer means.
+//! Clients: how a test calls the system, and what a response means.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,11 +12,11 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A connection of one process to the system under test. The nemesis has a client too, which
 /// injects faults.
 ///
-/// If a client cannot tell whether an operation took effect, it returns [`Answer::unknown`]. A
+/// If a client cannot tell whether an operation took effect, it returns [`Response::unknown`]. A
 /// client never retries, because both requests of one operation could take effect.
 pub trait Client: Send {
-    /// Calls the system and waits for the answer. The client chooses its own timeout.
-    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Answer>;
+    /// Calls the system and waits for the response. The client chooses its own timeout.
+    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Response>;
 }
 
 /// Creates clients. A process whose operation had an unknown outcome is never used again. Its
@@ -32,12 +32,12 @@ impl<F: FnMut(Process) -> Box<dyn Client> + Send> Clients for F {
     }
 }
 
-/// The answer to an operation.
+/// The response to an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// The outcome of the operation.
     pub outcome: Outcome,
-    /// The value in the answer.
+    /// The value in the response.
     pub output: Value,
     /// Why the operation failed or its outcome is unknown.
     pub error: Value,
@@ -45,7 +45,7 @@ pub struct Answer {
     pub node: Value,
 }
 
-impl Answer {
+impl Response {
     /// The operation took effect and was answered with `output`.
     pub fn ok(output: impl Into<Value>) -> Self {
         Self {
@@ -83,7 +83,8 @@ impl Answer {
         self
     }
 
-    /// Converts the answer of a read. A read changes nothing, so one without an answer has failed.
+    /// Converts the response of a read. A read changes nothing, so one without a response has
+    /// failed.
     #[must_use]
     pub fn of_read(mut self) -> Self {
         if self.outcome == Outcome::Unknown {

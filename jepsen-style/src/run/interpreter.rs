@@ -5,7 +5,7 @@
 //! operation is a task that owns its client until it completes. Completions return through one
 //! queue, in the order in which they happened.
 //!
-//! Each event goes to the journal at once, before the history is judged. So a recording survives a
+//! Each event goes to the recorder at once, before the history is judged. So a recording survives a
 //! crash of the test and can be judged again.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use crate::history::{
     Details, Event, EventKind, History, Operation, Outcome, PairError, Pairing, Process, Value,
 };
 use crate::random::Random;
-use crate::run::client::{Answer, Client, Clients, Pending};
+use crate::run::client::{Client, Clients, Pending, Response};
 use crate::run::generator::{Ask, Context, Generator, Next};
 
 /// The environment of a run.
@@ -61,7 +61,7 @@ struct Completion {
     thread: usize,
     client: Box<dyn Client>,
     ask: Ask,
-    answer: Answer,
+    response: Response,
 }
 
 /// The queue of completions, in the order in which they happened.
@@ -114,7 +114,7 @@ struct Thread {
 struct Run<'a, R> {
     runtime: &'a R,
     clients: &'a mut dyn Clients,
-    journal: &'a mut (dyn FnMut(&Event) + Send),
+    recorder: &'a mut (dyn FnMut(&Event) + Send),
     settings: &'a Settings,
     started: Duration,
     threads: Vec<Thread>,
@@ -124,7 +124,7 @@ struct Run<'a, R> {
     open: BTreeMap<Process, Operation>,
 }
 
-/// Runs `generator` against the clients of `clients`, and passes every event to `journal` at once.
+/// Runs `generator` against the clients of `clients`, and passes every event to `recorder` at once.
 /// The run ends when the generator is done and all operations have completed, or when
 /// [`Settings::timeout`] is over.
 pub async fn run<R: Runtime>(
@@ -132,7 +132,7 @@ pub async fn run<R: Runtime>(
     settings: &Settings,
     clients: &mut dyn Clients,
     generator: &mut dyn Generator,
-    journal: &mut (dyn FnMut(&Event) + Send),
+    recorder: &mut (dyn FnMut(&Event) + Send),
 ) -> Result<History, PairError> {
     let processes = (0..settings.clients)
         .map(Process::Client)
@@ -146,7 +146,7 @@ pub async fn run<R: Runtime>(
     let mut run = Run {
         runtime,
         clients,
-        journal,
+        recorder,
         settings,
         started: runtime.now(),
         threads,
@@ -234,12 +234,12 @@ impl<R: Runtime> Run<'_, R> {
         let completions = Arc::clone(&self.completions);
         self.runtime.spawn(Box::pin(async move {
             let mut client = client;
-            let answer = client.invoke(&ask).await;
+            let response = client.invoke(&ask).await;
             completions.push(Completion {
                 thread: number,
                 client,
                 ask,
-                answer,
+                response,
             });
         }));
         Ok(())
@@ -254,15 +254,15 @@ impl<R: Runtime> Run<'_, R> {
             thread,
             client,
             ask,
-            answer,
+            response,
         } = completion;
         let process = self.threads[thread].process;
-        let Answer {
+        let Response {
             outcome,
             output,
             error,
             node,
-        } = answer;
+        } = response;
         let kind = match outcome {
             Outcome::Ok => EventKind::Ok,
             Outcome::Failed => EventKind::Fail,
@@ -316,7 +316,7 @@ impl<R: Runtime> Run<'_, R> {
     }
 
     fn record(&mut self, event: Event) -> Result<(), PairError> {
-        (self.journal)(&event);
+        (self.recorder)(&event);
         self.pairing.push(event)
     }
 

@@ -3,7 +3,7 @@
 //! | file | noun |
 //! |---|---|
 //! | [`generator`] | the operations of a test: which, when and by whom |
-//! | [`client`] | how a test calls the system, and the meaning of an answer |
+//! | [`client`] | how a test calls the system, and the meaning of a response |
 //! | [`interpreter`] | runs a generator against clients on any runtime, and records the history |
 //! | [`threads`] | the interpreter on threads, for real processes |
 //! | [`workload`] | generators with the checkers for them |

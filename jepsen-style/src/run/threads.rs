@@ -6,7 +6,7 @@
 //! ```
 //! use std::sync::{Arc, Mutex};
 //! use quorate_jepsen_style::check::{Checker, Verdict, linear::Linearizability};
-//! use quorate_jepsen_style::run::client::{Answer, Client};
+//! use quorate_jepsen_style::run::client::{Response, Client};
 //! use quorate_jepsen_style::run::generator::{Ask, each};
 //! use quorate_jepsen_style::history::{Process, Value};
 //! use quorate_jepsen_style::run::interpreter::Settings;
@@ -17,10 +17,10 @@
 //! let mut clients = |_: Process| -> Box<dyn Client> {
 //!     let store = Arc::clone(&store);
 //!     Box::new(Blocking(move |ask: &Ask| match ask.function.as_str() {
-//!         "read" => Answer::ok(store.lock().unwrap().clone()),
+//!         "read" => Response::ok(store.lock().unwrap().clone()),
 //!         _ => {
 //!             *store.lock().unwrap() = ask.input.clone();
-//!             Answer::ok(Value::Nil)
+//!             Response::ok(Value::Nil)
 //!         }
 //!     }))
 //! };
@@ -40,12 +40,12 @@ use std::time::{Duration, Instant};
 
 use crate::deadline::now;
 use crate::history::{Event, History, PairError};
-use crate::run::client::{Answer, Client, Clients, Pending};
+use crate::run::client::{Client, Clients, Pending, Response};
 use crate::run::generator::{Ask, Generator};
 use crate::run::interpreter::{self, Runtime, Settings};
 
 /// Runs `generator` against the clients of `clients` in real time, and passes every event to
-/// `journal` at once. See [`interpreter::run`].
+/// `recorder` at once. See [`interpreter::run`].
 ///
 /// # Errors
 /// When a generator invokes an operation of a process that has one open.
@@ -53,19 +53,19 @@ pub fn run(
     settings: &Settings,
     clients: &mut dyn Clients,
     generator: &mut dyn Generator,
-    journal: &mut (dyn FnMut(&Event) + Send),
+    recorder: &mut (dyn FnMut(&Event) + Send),
 ) -> Result<History, PairError> {
     let threads = Threads { started: now() };
     block_on(interpreter::run(
-        &threads, settings, clients, generator, journal,
+        &threads, settings, clients, generator, recorder,
     ))
 }
 
 /// A client that is a function. It may block, because each call has a thread of its own.
 pub struct Blocking<F>(pub F);
 
-impl<F: FnMut(&Ask) -> Answer + Send> Client for Blocking<F> {
-    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Answer> {
+impl<F: FnMut(&Ask) -> Response + Send> Client for Blocking<F> {
+    fn invoke<'a>(&'a mut self, ask: &'a Ask) -> Pending<'a, Response> {
         Box::pin(ready((self.0)(ask)))
     }
 }
@@ -152,7 +152,7 @@ mod tests {
             Box::new(Blocking(move |_: &Ask| {
                 // No client passes before all four are here.
                 barrier.wait();
-                Answer::ok(Value::Nil)
+                Response::ok(Value::Nil)
             }))
         };
         let reads = limit(

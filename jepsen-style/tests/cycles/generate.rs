@@ -123,7 +123,7 @@ struct OpenTransaction {
     snapshot: u64,
     plan: Vec<Planned>,
     /// The results of the reads, in order.
-    answers: Vec<Vec<ValueId>>,
+    responses: Vec<Vec<ValueId>>,
     is_over: bool,
 }
 
@@ -209,7 +209,7 @@ impl<'a> Run<'a> {
             span,
             snapshot,
             plan,
-            answers: Vec::new(),
+            responses: Vec::new(),
             is_over: false,
         });
         self.invoked += 1;
@@ -265,7 +265,7 @@ impl<'a> Run<'a> {
             Outcome::Unknown => lag.is_multiple_of(2),
         };
         if has_effect {
-            transaction.answers = self.execute(&transaction);
+            transaction.responses = self.execute(&transaction);
         }
         self.transactions[number - self.first] = transaction;
     }
@@ -282,10 +282,10 @@ impl<'a> Run<'a> {
 
     fn execute(&mut self, transaction: &OpenTransaction) -> Vec<Vec<ValueId>> {
         self.commits += 1;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for planned in &transaction.plan {
             match planned {
-                Planned::Read(key) => answers.push(self.read(*key, transaction.snapshot)),
+                Planned::Read(key) => responses.push(self.read(*key, transaction.snapshot)),
                 Planned::Write(key, value) => {
                     self.versions[key.index()].push(Version {
                         value: *value,
@@ -294,7 +294,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        answers
+        responses
     }
 
     /// The result of a read: the state at the snapshot, and the transaction's own writes.
@@ -340,7 +340,7 @@ impl<'a> Run<'a> {
 
     fn record(&mut self, transaction: &OpenTransaction) {
         let answered = transaction.span.outcome == Outcome::Ok;
-        let mut answers = transaction.answers.iter();
+        let mut responses = transaction.responses.iter();
         for planned in &transaction.plan {
             match (planned, self.shape.workload) {
                 (Planned::Write(key, value), Workload::ListAppend) => {
@@ -351,12 +351,12 @@ impl<'a> Run<'a> {
                 }
                 (Planned::Read(_), _) if !answered => {}
                 (Planned::Read(key), workload) => {
-                    let answer = answers
+                    let response = responses
                         .next()
-                        .expect("each read of a committed transaction has an answer");
+                        .expect("each read of a committed transaction has a response");
                     match workload {
-                        Workload::ListAppend => self.history.read_list(*key, answer),
-                        Workload::Register => self.history.read_value(*key, answer[0]),
+                        Workload::ListAppend => self.history.read_list(*key, response),
+                        Workload::Register => self.history.read_value(*key, response[0]),
                     }
                 }
             }
@@ -378,7 +378,7 @@ impl OpenTransaction {
             span,
             snapshot: 0,
             plan: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             is_over: true,
         }
     }

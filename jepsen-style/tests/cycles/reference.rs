@@ -364,7 +364,7 @@ fn source(history: &History, reader: usize, key: u32, value: Option<ValueId>) ->
 }
 
 /// The writer and the readers of a version.
-fn witnesses(history: &History, writer: usize, key: u32) -> Vec<usize> {
+fn observers(history: &History, writer: usize, key: u32) -> Vec<usize> {
     let readers = (0..history.transactions.len()).filter(|reader| {
         external(history, *reader)
             .into_iter()
@@ -393,8 +393,8 @@ fn register_pair(history: &History, first: usize, second: usize) -> Pair {
     let mut pair = Pair::default();
     let writes = |id: usize, key: u32| history.writes(id).any(|(at, _)| at == key);
     let timed = |key: u32, one: usize, other: usize| {
-        let earlier = witnesses(history, one, key);
-        let later = witnesses(history, other, key);
+        let earlier = observers(history, one, key);
+        let later = observers(history, other, key);
         one != other
             && earlier.iter().any(|one| {
                 later

@@ -44,7 +44,7 @@ impl Check {
         let asked = asked.map(|details| &details.node);
         let asked = asked.filter(|node| !node.is_nil()).map(plain);
         let origin = &report.origin;
-        let lines = report.witness.iter().map(|line| clean(line));
+        let lines = report.evidence.iter().map(|line| clean(line));
         Self {
             verdict: report.verdict,
             reason: clean(&report.reason),

@@ -1,10 +1,10 @@
 //! The first failure of a run: what was broken, where and when, and the operations that prove it.
 //!
-//! A checker names the answer that has no place in any order. If that answer is a read of a key,
-//! three operations are the proof: the write of the value that was read, the write that had
+//! A checker names the response that has no place in any order. If that response is a read of a
+//! key, three operations are the proof: the write of the value that was read, the write that had
 //! replaced it, and the read. Otherwise the proof is the few operations that the checker found to
 //! contradict each other. If it found none, the proof is the end of the order before the wrong
-//! answer, and the operations that were open.
+//! response, and the operations that were open.
 //!
 //! For transactions the proof is the shortest cycle, with the reason why each transaction comes
 //! before the next one. An anomaly without a cycle has only its transactions.
@@ -39,12 +39,12 @@ pub struct Finding {
     /// The node that misbehaved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The possible answers in words. The list is empty if they are unknown.
+    /// The possible responses in words. The list is empty if they are unknown.
     pub allowed: Vec<String>,
-    /// The answer that was given. It is empty if `allowed` is.
+    /// The response that was given. It is empty if `allowed` is.
     pub answered: String,
     /// The operations, in the order in which they are read.
-    pub witnesses: Vec<Witness>,
+    pub evidence: Vec<EvidenceItem>,
     /// The lines of the checker.
     pub lines: Vec<String>,
 }
@@ -52,7 +52,7 @@ pub struct Finding {
 /// An operation with its part in a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Witness {
+pub struct EvidenceItem {
     /// The number of the operation in the columns.
     pub operation: u32,
     /// The part of the operation.
@@ -65,7 +65,7 @@ pub struct Witness {
     pub because: String,
 }
 
-impl Witness {
+impl EvidenceItem {
     const fn new(operation: u32, part: Part) -> Self {
         Self {
             operation,
@@ -86,20 +86,20 @@ pub enum Part {
     Blamed,
     /// It wrote the value that was answered.
     Wrote,
-    /// It had replaced that value before the wrong answer was asked for.
+    /// It had replaced that value before the wrong response was asked for.
     Replaced,
-    /// It has no valid order together with the wrong answer.
+    /// It has no valid order together with the wrong response.
     Against,
-    /// It came before the wrong answer, in this order.
+    /// It came before the wrong response, in this order.
     Before,
-    /// It was open at that moment, and does not explain the wrong answer.
+    /// It was open at that moment, and does not explain the wrong response.
     Open,
     /// It is a transaction of an anomaly.
     Transaction,
 }
 
-/// The place in the history around which operations are kept: the one of the wrong answer, or of a
-/// transaction of the anomaly.
+/// The place in the history around which operations are kept: the one of the wrong response, or of
+/// a transaction of the anomaly.
 pub(super) fn middle(history: &History, report: &Report) -> Option<usize> {
     let (_, report) = first(history, report);
     let transactions = || place(report.details.get("transactions")?.get(0)?);
@@ -122,25 +122,25 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         node: check.node,
         allowed: Vec::new(),
         answered: String::new(),
-        witnesses: Vec::new(),
+        evidence: Vec::new(),
         lines: check.lines,
     };
     let Some(culprit) = culprit(report) else {
         let transactions = report.details.get("transactions");
         let transactions = transactions.and_then(serde_json::Value::as_array);
-        let witnesses = transactions.into_iter().flatten();
-        finding.witnesses = witnesses
+        let evidence = transactions.into_iter().flatten();
+        finding.evidence = evidence
             .filter_map(|one| transaction(one, window))
             .collect();
         let number = blamed(history, report).and_then(|place| window.number(place));
-        let blamed = number.map(|operation| Witness::new(operation, Part::Blamed));
-        finding.witnesses.extend(blamed);
+        let blamed = number.map(|operation| EvidenceItem::new(operation, Part::Blamed));
+        finding.evidence.extend(blamed);
         return Some(finding);
     };
     let mut add = |place: Option<usize>, part: Part| {
         let number = place.and_then(|place| window.number(place));
-        let witness = number.map(|operation| Witness::new(operation, part));
-        finding.witnesses.extend(witness);
+        let item = number.map(|operation| EvidenceItem::new(operation, part));
+        finding.evidence.extend(item);
     };
     if let Some(wrong) = wrong_read(history, culprit) {
         add(wrong.written_by, Part::Wrote);
@@ -154,13 +154,13 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         return Some(finding);
     }
     finding.sentence = format!(
-        "no order explains the answer of {}",
+        "no order explains the response of {}",
         told(&history.operations()[culprit])
     );
     let explanation = report.details.get("explanation")?;
-    let bars = |name: &str| {
-        let bars = explanation.get(name).and_then(serde_json::Value::as_array);
-        let places = bars.into_iter().flatten().filter_map(place);
+    let spans = |name: &str| {
+        let spans = explanation.get(name).and_then(serde_json::Value::as_array);
+        let places = spans.into_iter().flatten().filter_map(place);
         let mut places: Vec<usize> = places.filter(|place| *place != culprit).collect();
         places.drain(..places.len().saturating_sub(MOST));
         places
@@ -169,13 +169,13 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         .get("cause")
         .and_then(serde_json::Value::as_array);
     if cause.is_some_and(|cause| !cause.is_empty()) {
-        bars("cause")
+        spans("cause")
             .iter()
             .for_each(|place| add(Some(*place), Part::Against));
         add(Some(culprit), Part::Wrong);
         return Some(finding);
     }
-    let (before, open) = (bars("order"), bars("open"));
+    let (before, open) = (spans("order"), spans("open"));
     before
         .iter()
         .for_each(|place| add(Some(*place), Part::Before));
@@ -185,9 +185,9 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
 }
 
 /// A transaction of an anomaly, as the checker describes it.
-fn transaction(described: &serde_json::Value, window: &Window) -> Option<Witness> {
+fn transaction(described: &serde_json::Value, window: &Window) -> Option<EvidenceItem> {
     let text = |name: &str| clean(described[name].as_str().unwrap_or_default());
-    Some(Witness {
+    Some(EvidenceItem {
         operation: window.number(place(described)?)?,
         part: Part::Transaction,
         name: text("name"),

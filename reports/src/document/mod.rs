@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`operations`] | [`Operations`], the requests of clients as columns |
 //! | [`words`] | operations in words |
-//! | [`registers`] | reads and writes of keys, and which values a read may answer |
+//! | [`registers`] | reads and writes of keys, and which values a read may return |
 //! | [`checks`] | [`Check`], the verdict of a checker with the node and the time of a failure |
 //! | [`finding`] | [`Finding`], the operations that prove a failure |
 //! | `nemesis` | faults that a history tells about |
@@ -32,7 +32,7 @@ use quorate_jepsen_style::history::History;
 use serde::{Deserialize, Serialize};
 
 pub use checks::Check;
-pub use finding::{Finding, Part, Witness};
+pub use finding::{EvidenceItem, Finding, Part};
 pub use lanes::{Component, Fault, Impairment, LogLine, Message, Node, Role, Span};
 pub use operations::{Operations, Order};
 
@@ -77,10 +77,10 @@ pub struct RunDocument {
     /// The first failure, or the reason why the verdict is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
-    /// The requests of clients and their answers.
+    /// The requests of clients and their responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operations: Option<Operations>,
-    /// The order that explains the answers, with the model's states.
+    /// The order that explains the responses, with the model's states.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<Order>,
     /// Faults, by the time of their beginning.
@@ -257,8 +257,8 @@ impl RunDocument {
             }
             None => 0,
         };
-        let named = self.finding.iter().flat_map(|finding| &finding.witnesses);
-        let mut named: Vec<u32> = named.map(|witness| witness.operation).collect();
+        let named = self.finding.iter().flat_map(|finding| &finding.evidence);
+        let mut named: Vec<u32> = named.map(|item| item.operation).collect();
         if let Some(order) = &self.order {
             order.check()?;
             named.extend(&order.sequence);

@@ -64,7 +64,7 @@ pub(super) fn faults(history: &History, window: &Window) -> Option<Vec<Fault>> {
     Some(faults)
 }
 
-/// The fault with what the nemesis chose, which is in its answer.
+/// The fault with what the nemesis chose, which is in its response.
 fn told(operation: &Operation) -> String {
     let function = operation.function.as_str();
     let words = |value: &Value| match value {

@@ -74,7 +74,7 @@ impl Window {
     }
 }
 
-/// The requests of clients and their answers, by the time of the call.
+/// The requests of clients and their responses, by the time of the call.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Operations {
@@ -103,7 +103,7 @@ pub struct Operations {
     pub outcome: Vec<u8>,
     /// The arguments in words.
     pub asked: Vec<String>,
-    /// The answer in words, or the reason why there is none.
+    /// The response in words, or the reason why there is none.
     pub answered: Vec<String>,
 }
 
@@ -124,7 +124,7 @@ impl Operations {
         answered: Vec::new(),
     };
 
-    /// Those of `history` that `window` keeps.
+    /// The operations of `history` that `window` keeps.
     #[must_use]
     pub fn of(history: &History, window: &Window) -> Self {
         let all = history.operations();
@@ -185,19 +185,19 @@ impl Operations {
         columns
     }
 
-    /// How many there are.
+    /// The number of operations.
     #[must_use]
     pub fn len(&self) -> usize {
         self.called.len()
     }
 
-    /// Whether there are none.
+    /// Whether there is no operation.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.called.is_empty()
     }
 
-    /// When an operation was answered. An operation without an answer has the time of its call.
+    /// When an operation was answered. An operation without a response has the time of its call.
     #[must_use]
     pub fn returned(&self, number: usize) -> u64 {
         self.called[number].saturating_add(self.took[number].unwrap_or(0))
@@ -259,7 +259,7 @@ impl Operations {
     }
 }
 
-/// A text that is not longer than the longest.
+/// Cuts a text to [`LONGEST`] characters.
 pub(super) fn clip(mut text: String) -> String {
     if let Some((end, _)) = text.char_indices().nth(LONGEST) {
         text.truncate(end);
@@ -320,7 +320,7 @@ impl Rows {
     }
 }
 
-/// Orders of operations that explain their answers, one for each object.
+/// Orders of operations that explain their responses, one for each object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Order {
@@ -329,12 +329,12 @@ pub struct Order {
     pub sequence: Vec<u32>,
     /// The places in `sequence` where the order of the next object begins.
     pub starts: Vec<u32>,
-    /// The state of the model before each of them, by its place in `states`; empty if that is the
+    /// The state of the model before each operation, by its place in `states`; empty if that is the
     /// state after the operation before it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<u32>,
-    /// The state of the model after each of them, by its place in `states`; empty where it was not
-    /// recorded.
+    /// The state of the model after each operation, by its place in `states`; empty where it was
+    /// not recorded.
     pub state: Vec<u32>,
     /// States in words, each once.
     pub states: Vec<String>,

@@ -1,7 +1,7 @@
-//! Reads and writes of keys, and which values a read may answer.
+//! Reads and writes of keys, and which values a read may return.
 //!
 //! Most systems under test hold values under keys. For them a wrong read can be explained without a
-//! model: a read may answer the last value that was written before it, or a value that was written
+//! model: a read may return the last value that was written before it, or a value that was written
 //! at the same time. This module looks at one key at a time. It explains a failure that a checker
 //! has found, and finds none itself.
 
@@ -33,7 +33,7 @@ pub(super) fn effects(operation: &Operation) -> Effects {
         }
         "get" if is_ok => effects.reads.push((key, plain(output))),
         "write" | "w" | "put" => effects.writes.push((key, plain(input))),
-        // It can answer that the value was another one.
+        // A compare-and-set that returns false has written nothing.
         "cas" if output.as_bool() != Some(false) => {
             if let Some([from, to]) = input.as_list() {
                 if is_ok {
@@ -58,9 +58,9 @@ fn is_understood(operation: &Operation) -> bool {
 pub(super) struct WrongRead {
     /// The key.
     pub(super) key: String,
-    /// The answer.
+    /// The response.
     pub(super) answered: String,
-    /// The index of the operation that wrote the answer, if there is one.
+    /// The index of the operation that wrote the response, if there is one.
     pub(super) written_by: Option<usize>,
     /// The last write before the read that had been acknowledged.
     pub(super) replaced_by: Option<usize>,
@@ -70,7 +70,7 @@ pub(super) struct WrongRead {
     pub(super) allowed: Vec<String>,
 }
 
-/// The first read of the operation at `place` whose answer its key never had at any moment of the
+/// The first read of the operation at `place` whose response its key never had at any moment of the
 /// operation.
 pub(super) fn wrong_read(history: &History, place: usize) -> Option<WrongRead> {
     let operations = history.operations();

@@ -107,7 +107,7 @@ fn key_value(fields: &Value) -> Option<String> {
     Some(format!("{} = {}", plain(key), plain(value)))
 }
 
-/// The answer, or the reason why there is none. It is empty if the answer only says that the
+/// The response, or the reason why there is none. It is empty if the response only says that the
 /// operation took effect.
 #[must_use]
 pub fn answered(operation: &Operation) -> String {

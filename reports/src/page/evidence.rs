@@ -46,11 +46,11 @@ pub(super) struct Row {
     pub(super) because: String,
     pub(super) operation: Option<u32>,
     pub(super) time: String,
-    pub(super) bars: Vec<Bar>,
+    pub(super) bars: Vec<Segment>,
 }
 
-/// A bar, in per cent of the axis.
-pub(super) struct Bar {
+/// The segment that a bar covers, in per cent of the axis.
+pub(super) struct Segment {
     pub(super) class: &'static str,
     pub(super) left: f64,
     pub(super) width: f64,
@@ -81,13 +81,13 @@ impl Axis {
         (percent.clamp(0.0, 100.0) * 100.0).round() / 100.0
     }
 
-    fn bar(&self, from: u64, to: u64, class: &'static str, text: String) -> Option<Bar> {
+    fn bar(&self, from: u64, to: u64, class: &'static str, text: String) -> Option<Segment> {
         if to < self.from || from > self.to {
             return None;
         }
         let (left, right) = (self.at(from), self.at(to));
         let width = ((right - left) * 100.0).round() / 100.0;
-        Some(Bar {
+        Some(Segment {
             class,
             left,
             width,
@@ -102,16 +102,16 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
     let finding = document.finding.as_ref()?;
     let operations = document.operations.as_ref().unwrap_or(NONE);
     let spans: Vec<(u64, u64)> = finding
-        .witnesses
+        .evidence
         .iter()
-        .map(|witness| span(operations, witness.operation, document.end))
+        .map(|item| span(operations, item.operation, document.end))
         .collect();
-    // The axis shows the time around the wrong answer. The old value may have been written long
+    // The axis shows the time around the wrong response. The old value may have been written long
     // before, and operations can stay open for long.
-    let near = finding.witnesses.iter().zip(&spans);
-    let near = near.filter(|(witness, _)| !matches!(witness.part, Part::Wrote | Part::Open));
+    let near = finding.evidence.iter().zip(&spans);
+    let near = near.filter(|(item, _)| !matches!(item.part, Part::Wrote | Part::Open));
     let mut near: Vec<(u64, u64)> = near.map(|(_, span)| *span).collect();
-    let has_proof = finding.witnesses.iter().any(|one| one.part != Part::Blamed);
+    let has_proof = finding.evidence.iter().any(|one| one.part != Part::Blamed);
     let failed = finding.at.filter(|_| !has_proof);
     let until = |at| finding.until.unwrap_or(at).max(at);
     near.extend(failed.map(|at| (at.saturating_sub(BEFORE_FAILURE), until(at))));
@@ -131,35 +131,35 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         });
     }
     let mut last = None;
-    for (witness, (from, to)) in finding.witnesses.iter().zip(&spans) {
-        let number = witness.operation as usize;
+    for (item, (from, to)) in finding.evidence.iter().zip(&spans) {
+        let number = item.operation as usize;
         let outcome = operations.outcome[number];
         let class = ["ok", "failed", "unknown"][usize::from(outcome)];
-        let (mut group, part) = names(witness.part);
-        let is_cycle = !witness.because.is_empty();
+        let (mut group, part) = names(item.part);
+        let is_cycle = !item.because.is_empty();
         if is_cycle {
             group = "Each comes before the next one, and the last one before the first";
         }
-        if last == Some(names(Part::Against).0) && witness.part == Part::Wrong {
+        if last == Some(names(Part::Against).0) && item.part == Part::Wrong {
             group = names(Part::Against).0;
         }
         let is_open = outcome == 2 || operations.took[number].is_none();
         let shown_to = if is_open { axis.to } else { *to };
         rows.push(Row {
             group: if last == Some(group) { "" } else { group },
-            class: match witness.part {
+            class: match item.part {
                 Part::Wrong | Part::Blamed => "wrong",
                 _ if is_cycle => "cycle",
                 _ => "",
             },
             who: format!("client {}", operations.process[number]),
             part: match part {
-                "" => witness.name.clone(),
+                "" => item.name.clone(),
                 part => part.to_owned(),
             },
             what: operations.say(number),
-            because: witness.because.clone(),
-            operation: Some(witness.operation),
+            because: item.because.clone(),
+            operation: Some(item.operation),
             time: times(document, *from, (!is_open).then_some(*to)),
             bars: axis
                 .bar(*from, shown_to, class, String::new())
@@ -176,8 +176,8 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         rows.extend(faults(document, &axis));
     }
     let of = |part| {
-        let mut all = finding.witnesses.iter().zip(&spans);
-        all.find(|(witness, _)| witness.part == part)
+        let mut all = finding.evidence.iter().zip(&spans);
+        all.find(|(item, _)| item.part == part)
     };
     let origin = whereabouts(
         document.clock,
@@ -223,10 +223,10 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
 }
 
 fn title(verdict: Verdict, finding: &Finding) -> &'static str {
-    match finding.witnesses.first() {
+    match finding.evidence.first() {
         Some(first) if !first.because.is_empty() => "These transactions form a circle",
         Some(first) if !matches!(first.part, Part::Transaction | Part::Blamed) => {
-            "No order explains these answers"
+            "No order explains these responses"
         }
         _ if verdict == Verdict::Unknown => "Why the verdict is unknown",
         _ => "Why this failed",
@@ -243,7 +243,7 @@ fn span(operations: &Operations, number: u32, end: u64) -> (u64, u64) {
 
 fn times(document: &RunDocument, from: u64, to: Option<u64>) -> String {
     let clock = document.clock;
-    let to = to.map_or_else(|| "no answer".to_owned(), |to| moment(clock, to));
+    let to = to.map_or_else(|| "no response".to_owned(), |to| moment(clock, to));
     format!("{} – {to}", moment(clock, from))
 }
 
@@ -252,7 +252,7 @@ fn names(part: Part) -> (&'static str, &'static str) {
     match part {
         Part::Wrote => ("The proof", "wrote what was read"),
         Part::Replaced => ("The proof", "had replaced it"),
-        Part::Wrong | Part::Blamed => ("The proof", "the wrong answer"),
+        Part::Wrong | Part::Blamed => ("The proof", "the wrong response"),
         Part::Against => ("No valid order, whatever the others did", ""),
         Part::Before => ("An order of what came before", ""),
         Part::Open => ("Open at that moment, and no help", ""),

@@ -1,4 +1,4 @@
-//! Log lines around a failure, with faults and the answers of clients between them.
+//! Log lines around a failure, with faults and the responses of clients between them.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -127,16 +127,16 @@ fn of_node(document: &RunDocument, line: &LogLine) -> Line {
     }
 }
 
-/// The answers of the operations that prove the failure.
+/// The responses of the operations that prove the failure.
 fn told(document: &RunDocument, window: &RangeInclusive<u64>) -> Vec<(u64, Line)> {
     let (Some(finding), Some(operations)) = (&document.finding, &document.operations) else {
         return Vec::new();
     };
-    let lines = finding.witnesses.iter().map(|witness| {
-        let number = witness.operation as usize;
+    let lines = finding.evidence.iter().map(|item| {
+        let number = item.operation as usize;
         let at = operations.returned(number);
         let line = Line {
-            class: match witness.part {
+            class: match item.part {
                 Part::Wrong | Part::Blamed => "client wrong",
                 _ => "client",
             },

@@ -5,7 +5,7 @@
 //! | [`pack`] | the JSON of a document inside its page, and back |
 //! | `circumstances` | who led and which faults were active at the moment of a failure |
 //! | `evidence` | the operations that prove a failure, on one axis of time |
-//! | `log` | log lines around a failure, with the answers of clients |
+//! | `log` | log lines around a failure, with the responses of clients |
 //! | [`run`](mod@run) | the page of a run |
 //! | [`soak`](mod@soak) | the page of a soak |
 //!

@@ -99,7 +99,7 @@ fn headline(document: &RunDocument) -> String {
     } = &document.run;
     let said = match (&document.finding, verdict) {
         (Some(finding), _) if !finding.sentence.is_empty() => finding.sentence.clone(),
-        (_, Verdict::Pass) => format!("no wrong answer among {ok}"),
+        (_, Verdict::Pass) => format!("no wrong response among {ok}"),
         _ if reason.is_empty() => "no reason was recorded".to_owned(),
         _ => crate::document::words::clean(reason),
     };
@@ -173,7 +173,7 @@ fn missing(document: &RunDocument) -> Vec<&'static str> {
         (document.operations.is_none(), "what clients asked"),
         (
             document.order.is_none(),
-            "the order that explains the answers",
+            "the order that explains the responses",
         ),
         (document.faults.is_none(), "when faults began and ended"),
         (document.nodes.is_none(), "who led"),

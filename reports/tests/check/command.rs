@@ -48,7 +48,7 @@ fn assert_whole(line: &Value) {
         "operations",
         "seconds",
         "peak_memory",
-        "witness",
+        "evidence",
     ] {
         assert!(line.get(field).is_some(), "no {field} in {line}");
     }
@@ -65,7 +65,7 @@ fn exit_code_and_json_line_report_pass_or_fail() {
     for options in [&["--no-partition"][..], &["--shrink"], &[]] {
         let (code, line) = check("cas-register", options, &file("bad.jsonl", &bad()));
         assert_eq!((code, &line["verdict"]), (1, &"fail".into()), "{line}");
-        assert!(!line["witness"].as_array().expect("a list").is_empty());
+        assert!(!line["evidence"].as_array().expect("a list").is_empty());
         assert_whole(&line);
     }
 }

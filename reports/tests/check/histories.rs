@@ -58,14 +58,14 @@ fn every_history_gets_the_verdict_in_its_name() {
 }
 
 #[test]
-fn a_failure_names_the_wrong_answer_and_the_state() {
+fn a_failure_names_the_wrong_response_and_the_state() {
     let output = check(
         &["--model", "cas-register"],
         &folder().join("cas-register.fail.both-won.jsonl"),
     );
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(
-        said.contains("fail: no order explains the answer of client 2: cas 1 to 3 → true"),
+        said.contains("fail: no order explains the response of client 2: cas 1 to 3 → true"),
         "{said}"
     );
     assert!(said.contains("  client 1: cas 1 to 2 → true\n"), "{said}");

@@ -57,7 +57,7 @@ fn a_stale_read_is_told_in_five_lines() {
             "  allowed: 2; answered: 1",
             "  client 1: write 1  <- wrote what was read",
             "  client 1: write 2  <- had replaced it",
-            "  client 2: read → 1  <- the wrong answer",
+            "  client 2: read → 1  <- the wrong response",
         ]
     );
 }
@@ -79,7 +79,7 @@ fn a_page_has_the_states_of_the_model_and_the_command() {
         .map(|state| &order.states[*state as usize]);
     assert_eq!(order.sequence, [0, 1]);
     assert_eq!(states.collect::<Vec<_>>(), ["1", "2"]);
-    let parts = failing.finding.unwrap().witnesses.into_iter();
+    let parts = failing.finding.unwrap().evidence.into_iter();
     let parts: Vec<(u32, Part)> = parts.map(|one| (one.operation, one.part)).collect();
     // Whoever wrote the value 1, only one of these two can have replaced it.
     assert_eq!(parts, [(1, Part::Against), (2, Part::Wrong)]);
@@ -88,7 +88,7 @@ fn a_page_has_the_states_of_the_model_and_the_command() {
 /// The order of the etcd API describes only the keys of a request, before and after that request.
 #[test]
 fn the_page_of_a_saved_scenario_has_the_keys_of_the_model() {
-    let saved = include_str!("../../../jepsen-style/tests/stories/etcd-api/pass.-.calm-run.jsonl");
+    let saved = include_str!("../../../jepsen-style/tests/stories/etcd-api/pass.-.no-faults.jsonl");
     let fault = "\n{\"process\":\"nemesis\",\"type\":\"info\",\"f\":\"pause\"}\n";
     for text in [saved, &saved.replacen('\n', fault, 1)] {
         let file = scratch("scenario.jsonl");

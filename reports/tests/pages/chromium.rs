@@ -1,8 +1,8 @@
 //! A browser without a window, which is controlled through two pipes.
 //!
-//! With `--remote-debugging-pipe` Chromium reads commands from file descriptor 3 and writes answers
-//! to 4. Each message is JSON and ends with a zero byte. A shell connects both to its own input and
-//! output, so that neither a port nor a library is needed.
+//! With `--remote-debugging-pipe` Chromium reads commands from file descriptor 3 and writes
+//! responses to 4. Each message is JSON and ends with a zero byte. A shell connects both to its own
+//! input and output, so that neither a port nor a library is needed.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
@@ -24,7 +24,7 @@ const NAMES: [&str; 4] = [
     "google-chrome-stable",
 ];
 
-/// How long the browser may take to answer. It needs seconds for the largest page; only a browser
+/// How long the browser may take to respond. It needs seconds for the largest page; only a browser
 /// that hangs takes as long as this.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -46,19 +46,19 @@ pub(crate) struct Browser {
     process: Child,
     commands: ChildStdin,
     /// The messages of the browser, which a thread of its own reads.
-    answers: Receiver<Vec<u8>>,
+    responses: Receiver<Vec<u8>>,
     timeout: Duration,
     /// The profile; it goes with the browser.
     _profile: tempfile::TempDir,
     session: String,
     last: u64,
-    /// Events that arrived before an answer.
+    /// Events that arrived before a response.
     events: VecDeque<Value>,
 }
 
 impl Browser {
     /// Starts a browser and opens an empty page. A test fails when the browser takes longer than
-    /// `timeout` for an answer.
+    /// `timeout` for a response.
     pub(crate) fn start(program: &Path, timeout: Duration) -> Self {
         let profile = tempfile::tempdir().expect("there is room for a profile");
         let mut command = Command::new("sh");
@@ -82,7 +82,7 @@ impl Browser {
         let mut process = command.spawn().expect("there is a shell");
         let mut browser = Self {
             commands: process.stdin.take().expect("it is piped"),
-            answers: messages(process.stdout.take().expect("it is piped")),
+            responses: messages(process.stdout.take().expect("it is piped")),
             timeout,
             process,
             _profile: profile,
@@ -114,19 +114,19 @@ impl Browser {
         sent.expect("the browser runs");
         let until = Instant::now() + self.timeout;
         loop {
-            let mut answer = self.read(until, method);
-            if answer["id"] == self.last {
-                assert!(answer.get("error").is_none(), "{method}: {answer}");
-                return answer["result"].take();
+            let mut response = self.read(until, method);
+            if response["id"] == self.last {
+                assert!(response.get("error").is_none(), "{method}: {response}");
+                return response["result"].take();
             }
-            self.events.push_back(answer);
+            self.events.push_back(response);
         }
     }
 
     /// The next message. `awaited` says what the caller waits for.
     fn read(&mut self, until: Instant, awaited: &str) -> Value {
         let left = until.saturating_duration_since(Instant::now());
-        match self.answers.recv_timeout(left) {
+        match self.responses.recv_timeout(left) {
             Ok(bytes) => serde_json::from_slice(&bytes).expect("the browser speaks JSON"),
             Err(RecvTimeoutError::Timeout) => {
                 panic!("the browser hangs: no {awaited} within {:?}", self.timeout)

@@ -1,7 +1,7 @@
 //! Generated runs of any size: eight clients read and write three registers.
 //!
 //! A checker judges small runs. To explain a failure among a hundred thousand operations takes it
-//! minutes, so that for large runs the wrong answer is named here.
+//! minutes, so that for large runs the wrong response is named here.
 
 use quorate_jepsen_style::check::linear::Linearizability;
 use quorate_jepsen_style::check::{Checker, Report, Verdict};
@@ -20,9 +20,9 @@ const MILLISECOND: u64 = 1_000_000;
 /// The kind of a generated run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Story {
-    /// Every answer is right.
+    /// Every response is right.
     Sound,
-    /// One read in the middle answers what had been replaced.
+    /// One read in the middle returns what had been replaced.
     Stale,
 }
 
@@ -67,12 +67,12 @@ fn draw(count: usize, random: &mut Random) -> Vec<Drawn> {
     drawn
 }
 
-/// Answers by the order of effects.
-fn answers(drawn: &[Drawn], story: Story) -> (Vec<Value>, Order, Option<usize>) {
+/// Responses by the order of effects.
+fn responses(drawn: &[Drawn], story: Story) -> (Vec<Value>, Order, Option<usize>) {
     let mut order: Vec<usize> = (0..drawn.len()).collect();
     order.sort_by_key(|number| drawn[*number].times[1]);
     let mut registers: [(&str, Vec<i64>); 3] = ["x", "y", "z"].map(|key| (key, vec![0]));
-    let mut answers = vec![Value::Nil; drawn.len()];
+    let mut responses = vec![Value::Nil; drawn.len()];
     let mut found = Order::default();
     let mut stale = None;
     for (place, number) in order.into_iter().enumerate() {
@@ -88,7 +88,7 @@ fn answers(drawn: &[Drawn], story: Story) -> (Vec<Value>, Order, Option<usize>) 
             let is_due = stale.is_none() && place > drawn.len() / 2;
             let is_wrong = story == Story::Stale && is_due && values.len() > 9;
             let back = if is_wrong { 8 } else { 1 };
-            answers[number] = values[values.len() - back].into();
+            responses[number] = values[values.len() - back].into();
             if is_wrong {
                 stale = Some(number);
                 continue;
@@ -103,13 +103,13 @@ fn answers(drawn: &[Drawn], story: Story) -> (Vec<Value>, Order, Option<usize>) 
         }
         found.state.push(found.states.len() as u32 - 1);
     }
-    (answers, found, stale)
+    (responses, found, stale)
 }
 
-/// The history of a made run, the order in which it was made, and the place of the wrong answer.
+/// The history of a made run, the order in which it was made, and the place of the wrong response.
 fn history(count: usize, story: Story) -> (History, Order, Option<usize>) {
     let drawn = draw(count, &mut Random::new(7));
-    let (answers, order, stale) = answers(&drawn, story);
+    let (responses, order, stale) = responses(&drawn, story);
     let mut times: Vec<u64> = drawn
         .iter()
         .flat_map(|one| [one.times[0], one.times[2]])
@@ -119,7 +119,7 @@ fn history(count: usize, story: Story) -> (History, Order, Option<usize>) {
         order: times.partition_point(|other| *other < time) as u32,
         nanoseconds: time,
     };
-    let operations = drawn.iter().zip(answers).map(|(one, answer)| {
+    let operations = drawn.iter().zip(responses).map(|(one, response)| {
         let input = one.writes.map_or(Value::Nil, Value::from);
         let details = Details {
             error: match one.outcome {
@@ -141,7 +141,7 @@ fn history(count: usize, story: Story) -> (History, Order, Option<usize>) {
             output: if one.writes.is_some() {
                 input.clone()
             } else {
-                answer
+                response
             },
             input,
             outcome: one.outcome,

@@ -82,7 +82,7 @@ fn hanging() -> Result<(), Failed> {
     let program = save("hangs.sh", "#!/bin/sh\nexec sleep 20\n");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))?;
     let start = || drop(Browser::start(&program, Duration::from_millis(50)));
-    let panic = std::panic::catch_unwind(start).expect_err("nothing answers");
+    let panic = std::panic::catch_unwind(start).expect_err("nothing responds");
     let message = panic.downcast_ref::<String>().unwrap();
     assert!(
         message.contains("the browser hangs: no Target.createTarget"),
@@ -167,7 +167,7 @@ fn failing(browser: &mut Browser) -> Result<(), Failed> {
         "although write ",
         "Allowed: ",
         "Answered: ",
-        "the wrong answer",
+        "the wrong response",
         "leads term 2",
         "At that moment n",
         "pause n1",

@@ -143,11 +143,11 @@ fn leader(endpoints: &[String]) -> Option<i64> {
     found.map(|(number, _)| number)
 }
 
-/// Asks again and again until there is an answer.
+/// Asks again and again until there is a response.
 fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T, Failed> {
     for _ in 0..TRIES {
-        if let Some(answer) = ask() {
-            return Ok(answer);
+        if let Some(response) = ask() {
+            return Ok(response);
         }
         std::thread::sleep(Duration::from_millis(100));
     }

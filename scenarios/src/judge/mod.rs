@@ -96,7 +96,7 @@ impl Judgement {
         let reasons = blamed
             .clone()
             .map(|(name, part)| format!("{name}: {}", part.reason));
-        let lines = blamed.flat_map(|(_, part)| self.proof(part).unwrap_or(part.witness.clone()));
+        let lines = blamed.flat_map(|(_, part)| self.proof(part).unwrap_or(part.evidence.clone()));
         (Vec::from_iter(reasons).join("; "), lines.collect())
     }
 
@@ -137,11 +137,11 @@ fn invariants(evidence: &Evidence) -> Report {
         format!("at {seconds:.6} on {node}: {}", breach.reason)
     };
     let listed = evidence.breaches.iter().take(MOST_BREACHES);
-    let lines = listed.flat_map(|breach| [vec![line(breach)], breach.witness.clone()].concat());
+    let lines = listed.flat_map(|breach| [vec![line(breach)], breach.evidence.clone()].concat());
     let more = evidence.breaches.len().saturating_sub(MOST_BREACHES);
     let more = (more > 0).then(|| format!("and {more} more"));
     Report {
-        witness: lines.chain(more).collect(),
+        evidence: lines.chain(more).collect(),
         ..first.clone()
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn liveness(expect: Expect, calls: &Recording, evidence: &Evidence) -
         // That is no bug of safety. But nobody has seen what the cluster has kept.
         report.verdict = Verdict::Unknown;
     }
-    report.with_witness(evidence.standing.lines().map(str::to_owned))
+    report.with_evidence(evidence.standing.lines().map(str::to_owned))
 }
 
 fn not_converged(calls: &Recording, evidence: &Evidence) -> Option<String> {
@@ -82,14 +82,14 @@ pub(crate) fn coverage(setup: &Setup<'_>, calls: &Recording, evidence: &Evidence
             lines.drain(..lines.len().saturating_sub(LAST_ATTEMPTS));
             return Report::unknown(format!("no {kind} has succeeded {when}"))
                 .during(since, evidence.ended)
-                .with_witness(lines);
+                .with_evidence(lines);
         }
     }
     not_struck(setup, evidence).map_or_else(Report::pass, |reason| {
         let marks = setup.marks().join(", ");
         Report::unknown(reason)
             .during(evidence.asked_since, evidence.healed_at)
-            .with_witness([format!("the faults that count: {marks}")])
+            .with_evidence([format!("the faults that count: {marks}")])
     })
 }
 

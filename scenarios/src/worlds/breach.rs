@@ -26,7 +26,7 @@ pub fn breaches<E: Engine>(cluster: &mut Cluster<'_, E>) -> Vec<Report> {
             let rows = difference(cluster, first, second);
             let place = rows[0].split(": ").next().unwrap_or_default();
             report.reason = format!("{}: {place}", report.reason);
-            report.witness = rows;
+            report.evidence = rows;
         }
         found.push(report);
     }

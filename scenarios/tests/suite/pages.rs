@@ -278,7 +278,7 @@ fn page_of_a_watcher_that_gets_a_wrong_change() {
 fn page_of_a_wrong_response_of_the_whole_api() {
     let (page, place) = with_wrong_read(|_, found| found.count += 1);
     let evidence = assert_explained(&page, "history", "Get at n");
-    for part in [&place, "the wrong answer"] {
+    for part in [&place, "the wrong response"] {
         assert!(evidence.contains(part), "{part:?} is not in {evidence}");
     }
 }

@@ -67,7 +67,7 @@ pub fn report(findings: &Findings, level: IsolationLevel, names: &dyn Names) -> 
             let words = in_words(*anomaly, &found.examples[0], names);
             let reason = format!("not {level}: {anomaly} ({})", anomaly.meaning());
             let transactions = occurrence(&found.examples[0], names);
-            let report = Report::fail(reason).with_witness(words);
+            let report = Report::fail(reason).with_evidence(words);
             report.with("transactions", transactions)
         }
         (Verdict::Pass, _) => Report::pass(),
@@ -181,7 +181,7 @@ mod tests {
             "not serializable: no-order (no order of the transactions explains every read)"
         );
         assert_eq!(
-            report.witness[0],
+            report.evidence[0],
             "no-order: no order of the transactions explains every read of these 4"
         );
     }

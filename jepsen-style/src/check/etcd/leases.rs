@@ -2,7 +2,7 @@
 //!
 //! A lease lives for its whole time from the beginning of each grant or renewal that was
 //! acknowledged, whatever happens to leaders. Faults and a new leader may prolong it. So it has to
-//! end on time only in the calm, under one leader.
+//! end on time only after the last fault, under one leader.
 //!
 //! An id may be granted again. Then a grant undoes the ends that may have come before it, and a
 //! revocation undoes only the promises that may have come before it.
@@ -17,7 +17,7 @@ use super::words::{require, same, seconds};
 
 /// The shortest and the longest time to live, in seconds.
 const TTL: (i64, i64) = (2, 9_000_000_000);
-/// How late a lease may end in a calm cluster. The leader looks once a second.
+/// How late a lease may end in a healed cluster. The leader looks once a second.
 const DELAY: Time = 3 * SECOND;
 /// A leader that has counted the first of these seconds of an inherited lease has passed the second
 /// on to the next leader.
@@ -363,8 +363,8 @@ pub(super) fn keys_end(judge: &Judge<'_>) -> Result<(), (usize, String)> {
     let refused = judge.calls.iter();
     let refused = refused.filter(|call| call.result.as_ref().is_err_and(is_corrupt));
     let repaired = refused.map(|call| call.ended).max().unwrap_or(0);
-    let calm = judge.conditions.calm.map(|calm| calm.max(repaired));
-    let calm = calm.filter(|_| judge.conditions.are_leases_punctual());
+    let healed = judge.conditions.healed.map(|healed| healed.max(repaired));
+    let healed = healed.filter(|_| judge.conditions.are_leases_punctual());
     let mut term_since = BTreeMap::new();
     for (place, call) in judge.calls.iter().enumerate() {
         let Some(header) = call
@@ -378,8 +378,8 @@ pub(super) fn keys_end(judge: &Judge<'_>) -> Result<(), (usize, String)> {
             let Some((last_change, is_over)) = attached.get_mut(id) else {
                 continue;
             };
-            let due = calm.map(|calm| {
-                let counted_from = life.renewed.max(calm + AFTERMATH).max(led_since);
+            let due = healed.map(|healed| {
+                let counted_from = life.renewed.max(healed + AFTERMATH).max(led_since);
                 counted_from.saturating_add(nanoseconds(life.ttl) + DELAY)
             });
             let end = life

@@ -132,7 +132,7 @@ impl Recording {
         let (last, told) = (judge.keys.last(), judge.bounds.told.before(Time::MAX));
         let report = match first {
             Some(Wrong { call, at, text }) => Report::fail(format!("{}: {text}", self.calls[call]))
-                .with_witness(self.calls[call].lines())
+                .with_evidence(self.calls[call].lines())
                 .at(Duration::from_nanos(at))
                 .on(&self.calls[call].node)
                 .with("operation", call + 1)
@@ -298,7 +298,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Checks that a node which answers on its own is not behind what it certainly knew at `time`.
+    /// Checks that a node which responds on its own is not behind what it certainly knew at `time`.
     fn is_recent(&self, call: &Call, header: Header, time: Time) -> Result<(), String> {
         let (revision, own) = (header.revision, self.bounds.told_by(call, time));
         require!(

@@ -58,7 +58,7 @@ pub struct Conditions {
     /// Every member knows for good what was acknowledged before this time.
     pub prepared: Time,
     /// When the last fault ended, if it did.
-    pub calm: Option<Time>,
+    pub healed: Option<Time>,
     /// The members that were listed with the address of each node.
     pub members: Vec<(String, i64)>,
 }
@@ -66,7 +66,7 @@ pub struct Conditions {
 impl Conditions {
     /// Whether no fault has an effect any more at this time.
     pub(super) fn is_settled(&self, time: Time) -> bool {
-        self.is_faultless || self.calm.is_some_and(|calm| calm + AFTERMATH < time)
+        self.is_faultless || self.healed.is_some_and(|healed| healed + AFTERMATH < time)
     }
 
     /// Whether leases have to end on time once the cluster has settled.

@@ -174,7 +174,7 @@ impl Story {
         self.call(Request::Watch(true), Ok((Header::default(), response)))
     }
 
-    fn witness(self, revision: i64, events: &[Event]) -> Self {
+    fn observe(self, revision: i64, events: &[Event]) -> Self {
         let start = events[0].kv.modified;
         self.watch(
             Watcher {
@@ -313,13 +313,13 @@ fn write_without_a_response_happens_once_at_most_and_a_refused_one_never() {
     let tried = |refusal| Story::new().refused(put("a", "1"), refusal);
     tried(TIMEOUT).at(1).passes();
     tried(TIMEOUT)
-        .witness(2, std::slice::from_ref(&first))
+        .observe(2, std::slice::from_ref(&first))
         .passes();
     tried(TIMEOUT)
-        .witness(3, &[first.clone(), again])
+        .observe(3, &[first.clone(), again])
         .fails("has caused another one");
     tried(Refusal::NO_LEADER)
-        .witness(2, &[first])
+        .observe(2, &[first])
         .fails("no call can have caused it");
     assert_eq!(tried(TIMEOUT).at(2).report().verdict, Verdict::Unknown);
 }
@@ -349,9 +349,9 @@ fn error_needs_a_state_that_gives_it() {
         .refused(old(3), Refusal::FUTURE)
         .at(3)
         .fails("no state");
-    let mut calm = Story::new().refused(old(1), TIMEOUT);
-    calm.recording.conditions.is_faultless = true;
-    calm.fails("in a run without faults");
+    let mut faultless = Story::new().refused(old(1), TIMEOUT);
+    faultless.recording.conditions.is_faultless = true;
+    faultless.fails("in a run without faults");
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn watcher_gets_exactly_its_events_and_ends_only_for_a_true_reason() {
     let mut silent = gets(&[notice(2, &[first])]);
     (
         silent.recording.calls[2].ended,
-        silent.recording.conditions.calm,
+        silent.recording.conditions.healed,
     ) = (3 * SECOND, Some(1));
     silent.fails("watcher 1 is silent");
 }
@@ -458,7 +458,7 @@ fn lock_belongs_to_the_oldest_key() {
             revision,
             Response::Place(place.key(), 0),
         );
-        story.witness(revision, &[written(key)])
+        story.observe(revision, &[written(key)])
     };
     locks(Story::new(), 1).passes();
     locks(locks(Story::new(), 1), 2).fails("the owner of the lock at revision 3");
@@ -529,7 +529,7 @@ fn client_whose_turn_has_come_does_not_keep_waiting() {
     let mut story = Story::new()
         .ok(Request::Grant(7, 9), 1, Response::Lease(7, 9))
         .refused(Request::Lock(place), TIMEOUT)
-        .witness(2, &[written(key)]);
+        .observe(2, &[written(key)]);
     story.recording.conditions.is_faultless = true;
     story.clone().passes();
     story.recording.calls[1].ended += 3 * SECOND;

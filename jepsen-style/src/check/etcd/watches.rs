@@ -13,7 +13,7 @@ use super::response::{Error, Event, Header, Message, Notice, Refusal, Response, 
 use super::users::Need;
 use super::words::{require, same, seconds, show};
 
-/// How soon a calm node sends the events of a revision that it has told.
+/// How soon a node without faults sends the events of a revision that it has told.
 const SENT_WITHIN: Time = 2 * SECOND;
 /// The id of responses that belong to no watcher, or to all.
 const NO_WATCHER: i64 = -1;
@@ -342,7 +342,12 @@ impl<'a> Stream<'a> {
     /// Judges the watchers that were still waiting when the client closed the stream.
     fn closed(&self) -> Result<(), String> {
         let due = self.call.ended.saturating_sub(SENT_WITHIN);
-        if self.judge.conditions.calm.is_none_or(|calm| calm > due) {
+        if self
+            .judge
+            .conditions
+            .healed
+            .is_none_or(|healed| healed > due)
+        {
             return Ok(());
         }
         // A spare may have told the revisions of another member than the one behind this stream.

@@ -1,7 +1,7 @@
 //! The replay: each revision gets its cause, and the model performs it.
 //!
-//! An acknowledged write names its revision. Any other revision is known from a witness, which is a
-//! watcher of all keys. It has to be the effect of a call whose outcome is open, or the end of a
+//! An acknowledged write names its revision. Any other revision is known from an observer, which is
+//! a watcher of all keys. It has to be the effect of a call whose outcome is open, or the end of a
 //! lease. One call causes one revision at most.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub(super) fn has_written(response: &Response) -> bool {
 /// Fills the judge's keyspace up to the first revision that nobody has seen.
 pub(super) fn replay(judge: &mut Judge<'_>) -> Result<(), Wrong> {
     let calls = judge.calls;
-    let (acknowledged, witnessed) = (acknowledged(calls)?, witnessed(calls));
+    let (acknowledged, observed) = (acknowledged(calls)?, observed(calls));
     let open: Vec<Open<'_>> = calls.iter().flat_map(open).collect();
     let mut causes = Causes::default();
     loop {
@@ -43,7 +43,7 @@ pub(super) fn replay(judge: &mut Judge<'_>) -> Result<(), Wrong> {
             same(&what, &expected, *got).map_err(|text| Wrong::of(calls, *place, text))?;
             judge.began.insert(revision, calls[*place].began);
             effect.events
-        } else if let Some((place, at, events)) = witnessed.get(&revision) {
+        } else if let Some((place, at, events)) = observed.get(&revision) {
             let explained = explain(judge, &open, &mut causes, events);
             explained.map_err(|text| Wrong {
                 call: *place,
@@ -77,20 +77,20 @@ fn acknowledged(calls: &[Call]) -> Result<Acknowledged<'_>, Wrong> {
     Ok(writes)
 }
 
-/// The events of each revision as a witness has got them, with the witness's call and the time.
-fn witnessed(calls: &[Call]) -> BTreeMap<i64, (usize, Time, Vec<&Event>)> {
+/// The events of each revision as an observer has got them, with the observer's call and the time.
+fn observed(calls: &[Call]) -> BTreeMap<i64, (usize, Time, Vec<&Event>)> {
     let mut revisions = BTreeMap::new();
     for (place, call) in calls.iter().enumerate() {
-        let mut witnesses: BTreeMap<i64, Vec<&Event>> = BTreeMap::new();
+        let mut observers: BTreeMap<i64, Vec<&Event>> = BTreeMap::new();
         for (at, message) in call.messages() {
             match message {
                 Message::Create(new)
                     if new.keys == Keys::all() && !new.no_puts && !new.no_deletes =>
                 {
-                    witnesses.insert(new.id, Vec::new());
+                    observers.insert(new.id, Vec::new());
                 }
                 Message::Notice(notice) => {
-                    let Some(events) = witnesses.get_mut(&notice.id) else {
+                    let Some(events) = observers.get_mut(&notice.id) else {
                         continue;
                     };
                     events.extend(&notice.events);
@@ -142,7 +142,7 @@ fn open(call: &Call) -> Vec<Open<'_>> {
     ops.into_iter().map(|op| Open { call, op }).collect()
 }
 
-/// Finds a cause for the witnessed events of the next revision, and returns the model's events.
+/// Finds a cause for the observed events of the next revision, and returns the model's events.
 fn explain(
     judge: &mut Judge<'_>,
     open: &[Open<'_>],

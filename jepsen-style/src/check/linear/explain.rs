@@ -1,8 +1,8 @@
 //! Explains to a person why a history is not linearizable.
 //!
 //! The explanation is about the shortest prefix that has no valid order. Everything before the last
-//! answer of that prefix can be ordered, so that answer is the culprit. The explanation shows the
-//! culprit, an order of the operations before it, the states that this order leaves, and the
+//! response of that prefix can be ordered, so that response is the culprit. The explanation shows
+//! the culprit, an order of the operations before it, the states that this order leaves, and the
 //! operations that were still open and could not help.
 
 use rustc_hash::FxHashSet;
@@ -41,7 +41,7 @@ struct Placed<C> {
 pub(super) struct Failure<C> {
     /// Number of operations in the prefix.
     pub(super) prefix: usize,
-    /// The operation whose answer makes the prefix fail.
+    /// The operation whose response makes the prefix fail.
     pub(super) culprit: Option<u32>,
     /// An order of the operations before it, with their calls.
     pub(super) order: Vec<(u32, C)>,
@@ -57,16 +57,16 @@ pub struct Explanation {
     /// Number of operations in the shortest failing prefix. It is 0 if that prefix was not
     /// computed.
     pub prefix: usize,
-    /// The operation whose answer makes the prefix fail. Its return is the last event of the
+    /// The operation whose response makes the prefix fail. Its return is the last event of the
     /// prefix.
     pub culprit: Option<Span>,
     /// The last operations of a valid order of the longest linearizable prefix. If the other
-    /// answers need the culprit, it is there too, with another answer than the recorded one.
+    /// responses need the culprit, it is there too, with another response than the recorded one.
     pub order: Vec<Span>,
-    /// The states in which the culprit was tried. Its answer is wrong in each of them.
+    /// The states in which the culprit was tried. Its response is wrong in each of them.
     pub states: Vec<String>,
     /// Operations that were open at that moment and are not in the order. None of them makes the
-    /// answer possible.
+    /// response possible.
     pub open: Vec<Span>,
     /// A few operations that have no valid order whatever the others did. The culprit is the last
     /// one. The list is empty if none was found in a short time.
@@ -116,9 +116,9 @@ impl Explanation {
     /// The failure in one sentence.
     pub fn reason(&self) -> String {
         let Some(culprit) = &self.culprit else {
-            return "no order explains every answer".to_owned();
+            return "no order explains every response".to_owned();
         };
-        format!("no order explains the answer of {}", culprit.label)
+        format!("no order explains the response of {}", culprit.label)
     }
 
     /// The explanation as lines of text.
@@ -130,7 +130,7 @@ impl Explanation {
             return self.shortest_lines();
         }
         let mut lines = vec![format!(
-            "The first {} operations have no valid order. Without this answer they have one:",
+            "The first {} operations have no valid order. Without this response they have one:",
             self.prefix
         )];
         lines.push(format!("  {}", culprit.label));
@@ -138,7 +138,7 @@ impl Explanation {
             lines.push("The end of an order of the operations before it:".to_owned());
             lines.extend(self.order.iter().map(|span| {
                 let note = match span == culprit {
-                    true => " (with another answer)",
+                    true => " (with another response)",
                     false => "",
                 };
                 format!("  {}{note}", span.label)
@@ -160,7 +160,7 @@ impl Explanation {
     /// The cause, and the states in which the culprit was tried.
     fn shortest_lines(&self) -> Vec<String> {
         let mut lines = vec![match self.cause.len() {
-            1 => "No order explains this answer, whatever the other operations did:".to_owned(),
+            1 => "No order explains this response, whatever the other operations did:".to_owned(),
             count => {
                 format!("These {count} operations have no valid order, whatever the others did:")
             }
@@ -266,7 +266,7 @@ impl<M: Model> Linearizability<M> {
     }
 
     /// Returns the history up to the event `end`. Operations that were invoked later are left out.
-    /// Operations that returned later become operations of unknown outcome, because their answers
+    /// Operations that returned later become operations of unknown outcome, because their responses
     /// are not yet known at `end`.
     fn cut(
         &self,
@@ -331,14 +331,14 @@ impl<M: Model> Linearizability<M> {
                 order: plan.with_calls(&stuck.order),
                 states: stuck.states,
             },
-            // The culprit's answer can make an earlier operation impossible. Then the search does
+            // The culprit's response can make an earlier operation impossible. Then the search does
             // not reach the last return.
             _ => self.placed_before(plan, good),
         }
     }
 
     /// Returns an order of the linearizable prefix without the culprit if there is one. Otherwise
-    /// the culprit is in the order with another answer.
+    /// the culprit is in the order with another response.
     fn placed_before(
         &self,
         plan: &Plan<M::Call>,

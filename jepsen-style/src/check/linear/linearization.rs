@@ -59,8 +59,8 @@ pub struct ObjectOrder {
     pub object: Value,
     /// Whether the object is linearizable. *Unknown* means that a search reached a bound.
     pub verdict: Verdict,
-    /// An order that explains every answer. If the object is not linearizable, the order ends
-    /// before the answer that makes it fail. It is empty if a search reached a bound.
+    /// An order that explains every response. If the object is not linearizable, the order ends
+    /// before the response that makes it fail. It is empty if a search reached a bound.
     pub order: Vec<Placed>,
     /// Operations that are not in the order, by index. Failed operations are not listed, nor are
     /// those that the model ignores.
@@ -91,13 +91,13 @@ pub struct Unplaced {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
-    /// No order explains its answer. It is the first such operation of the object.
-    WrongAnswer,
-    /// It was open when the wrong answer returned, and does not explain that answer.
+    /// No order explains its response. It is the first such operation of the object.
+    WrongResponse,
+    /// It was open when the wrong response returned, and does not explain that response.
     Open,
-    /// It began after the wrong answer returned, and was not judged.
+    /// It began after the wrong response returned, and was not judged.
     Later,
-    /// Its outcome is unknown, and the other answers do not need it.
+    /// Its outcome is unknown, and the other responses do not need it.
     NotNeeded,
     /// The search for an order reached a bound.
     NotFound,
@@ -148,7 +148,7 @@ impl<M: Model> Linearizability<M> {
                     Reason::NotNeeded
                 });
             }
-            // Whether it fails is not known, and its parts are as hard to search.
+            // The verdict on the object is unknown, and its prefixes are as hard to search.
             Some(Err(_)) => None,
             None => self.failure(operations, &objects),
         };
@@ -164,11 +164,11 @@ impl<M: Model> Linearizability<M> {
         };
         let open: FxHashSet<u32> = failure.open.into_iter().collect();
         let reason = |operation: u32| match operation {
-            _ if Some(operation) == failure.culprit => Reason::WrongAnswer,
+            _ if Some(operation) == failure.culprit => Reason::WrongResponse,
             _ if open.contains(&operation) => Reason::Open,
             _ => Reason::Later,
         };
-        // The culprit may be in the order with another answer. It is shown without a place.
+        // The culprit may be in the order with another response. It is shown without a place.
         let mut order = failure.order;
         if let Some(place) = order
             .iter()
@@ -296,12 +296,12 @@ mod tests {
     }
 
     #[test]
-    fn the_order_ends_before_the_first_answer_that_it_cannot_explain() {
+    fn the_order_ends_before_the_first_response_that_it_cannot_explain() {
         let events = "1 invoke write x 1; 1 ok write x 1; 2 invoke write x 2; 1 invoke read x null; \
                       1 ok read x 9; 2 ok write x 2; 1 invoke read x null; 1 ok read x 2";
         assert_eq!(
             found(events),
-            [r#""x" fail: 0=1 1=2 2:WrongAnswer 3:Later"#]
+            [r#""x" fail: 0=1 1=2 2:WrongResponse 3:Later"#]
         );
     }
 

@@ -1,4 +1,4 @@
-//! Linearizability: does one order of all operations respect real time and explain every answer?
+//! Linearizability: does one order of all operations respect real time and explain every response?
 //!
 //! | file | noun |
 //! |---|---|
@@ -72,9 +72,9 @@ pub struct Linearizability<M> {
 /// The result of judging a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
-    /// An order explains every answer.
+    /// An order explains every response.
     Linearizable,
-    /// No order explains every answer. The history of `object` alone shows it.
+    /// No order explains every response. The history of `object` alone shows it.
     Illegal {
         /// The object. It is [`Value::Nil`] if the model has one object only, or if all were
         /// searched together.
@@ -128,7 +128,7 @@ impl<M: Model> Linearizability<M> {
         }
     }
 
-    /// Returns an order that explains every answer, as indexes into `history`. An operation of
+    /// Returns an order that explains every response, as indexes into `history`. An operation of
     /// unknown outcome is left out unless the order needs it. Returns `None` if no order exists or
     /// a bound was reached.
     pub fn order(&self, history: &History) -> Option<Vec<usize>> {
@@ -142,7 +142,7 @@ impl<M: Model> Linearizability<M> {
         )
     }
 
-    /// Returns an order that explains every answer, as operations with their calls, or `None` if
+    /// Returns an order that explains every response, as operations with their calls, or `None` if
     /// no order exists.
     ///
     /// # Errors
@@ -239,7 +239,7 @@ impl<M: Model> Checker for Linearizability<M> {
                     Ok(explanation) => {
                         let picture = serde_json::to_value(&explanation).unwrap_or_default();
                         Report::fail(said)
-                            .with_witness(explanation.lines())
+                            .with_evidence(explanation.lines())
                             .with("explanation", picture)
                     }
                 }

@@ -1,16 +1,16 @@
-//! The search for an order that explains every answer.
+//! The search for an order that explains every response.
 //!
 //! The algorithm is Wing and Gong's search with Lowe's cache of configurations, and five changes:
 //!
 //! 1. **Placement just in time.** At each level one call must be placed before its return. It is
 //!    tried first. Other open calls are placed before it only if it is impossible now or everything
 //!    after it fails.
-//! 2. **Reads cost nothing.** A call that changes no state is placed as soon as its answer is
+//! 2. **Reads cost nothing.** A call that changes no state is placed as soon as its response is
 //!    right. No order is lost, because the call can be moved to this place from any later one.
 //! 3. **Unknown outcomes are a resource.** A call of unknown outcome may take effect or not. A
 //!    configuration that has used fewer of these calls can do everything that one with more can do.
 //!    So after a failure with few, the same configuration with more is not tried.
-//! 4. **Goals.** A later answer can rule out a state long before that answer is placed. For
+//! 4. **Goals.** A later response can rule out a state long before that response is placed. For
 //!    example, a string that was read starts with everything that was there before. See
 //!    [`Model::can_reach`].
 //! 5. **One object at a time.** When several objects are searched together, a call on one object is
@@ -30,9 +30,9 @@ use crate::model::Model;
 
 /// The result of a search.
 pub(super) enum Found {
-    /// An order that explains every answer, as entries of the plan.
+    /// An order that explains every response, as entries of the plan.
     Order(Vec<u32>),
-    /// No order explains every answer.
+    /// No order explains every response.
     Nothing(Stuck),
     /// A bound was reached, or another thread found the verdict.
     GaveUp(Exhausted),
@@ -48,7 +48,7 @@ pub(super) struct Stuck {
     pub(super) states: Vec<String>,
 }
 
-/// Whether later answers rule out states. Without lookahead, a failed search reaches the highest
+/// Whether later responses rule out states. Without lookahead, a failed search reaches the highest
 /// level that any order reaches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lookahead {
@@ -376,8 +376,8 @@ impl<'a, M: Model, const W: usize> Search<'a, M, W> {
             .map_or(NextStep::Blocked, |state| NextStep::To(number, state))
     }
 
-    /// Places every open read whose answer is right, and rises to the next level while the call of
-    /// this level has been placed. `changed` is the write that led to this state. Reads of other
+    /// Places every open read whose response is right, and rises to the next level while the call
+    /// of this level has been placed. `changed` is the write that led to this state. Reads of other
     /// objects were tried before it.
     fn place_reads(&mut self, configuration: &mut Configuration<W>, changed: Option<u32>) {
         let plan = self.plan;
@@ -408,7 +408,7 @@ impl<'a, M: Model, const W: usize> Search<'a, M, W> {
         }
     }
 
-    /// Places a read if its answer is right in this state.
+    /// Places a read if its response is right in this state.
     #[inline]
     fn try_read(&mut self, configuration: &mut Configuration<W>, number: u32) {
         let entry = &self.plan.entries[number as usize];

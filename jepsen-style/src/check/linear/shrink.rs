@@ -137,7 +137,7 @@ impl<M: Model> Linearizability<M> {
             u32::try_from(place.ok()?).ok()
         });
         let mut numbers: Vec<u32> = numbers.collect();
-        // The wrong answer returned last.
+        // The wrong response returned last.
         numbers.sort_by_key(|number| operations[*number as usize].ended);
         if numbers.len() > LARGEST_CAUSE {
             numbers.clear();

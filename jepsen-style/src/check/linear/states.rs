@@ -58,7 +58,7 @@ impl<'a, M: Model> StateTable<'a, M> {
         }
     }
 
-    /// The state after `entry`, or `None` if its answer is wrong in `state`.
+    /// The state after `entry`, or `None` if its response is wrong in `state`.
     #[inline]
     pub(super) fn step(&mut self, state: u32, entry: &Entry) -> Option<u32> {
         let before = self.of_object(state, entry);

@@ -1,6 +1,6 @@
 //! Bank accounts: transfers keep the total.
 //!
-//! Operations: `transfer {from, to, amount}`, and `read`, whose answer maps each account to its
+//! Operations: `transfer {from, to, amount}`, and `read`, whose response maps each account to its
 //! balance. Every read must show all accounts and the same total. A read with another total saw
 //! half of a transfer, which no isolation level above read committed allows.
 
@@ -68,7 +68,7 @@ impl Checker for Bank {
             _ if count == 0 => Report::unknown("the accounts were never read"),
             0 => Report::pass(),
             wrong => Report::fail(format!("{wrong} reads are wrong: {}", errors[0]))
-                .with_witness(errors.into_iter().take(8)),
+                .with_evidence(errors.into_iter().take(8)),
         };
         report.with("reads", count)
     }
@@ -79,7 +79,7 @@ fn balances<'a>(read: &'a Operation) -> Result<Vec<(&'a Value, i64)>, String> {
     let entries = read
         .output
         .as_map()
-        .ok_or_else(|| format!("the answer is not a map of accounts: {read}"))?;
+        .ok_or_else(|| format!("the response is not a map of accounts: {read}"))?;
     let balance = |(account, balance): &'a (Value, Value)| match balance.as_integer() {
         Some(balance) => Ok((account, balance)),
         None => Err(format!("account {account} has no balance: {read}")),

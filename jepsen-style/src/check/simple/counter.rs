@@ -24,7 +24,7 @@ enum Step {
     End(usize),
 }
 
-/// A read, with its least and greatest correct answer.
+/// A read, with its least and greatest correct response.
 struct Read {
     shown: i64,
     /// No number of additions overflows it.
@@ -113,7 +113,7 @@ fn judge(reads: &[Read]) -> Report {
         ),
         None => Report::pass(),
         Some(first) => {
-            Report::fail(words(first)).with_witness(reads.iter().filter(wrong).take(8).map(words))
+            Report::fail(words(first)).with_evidence(reads.iter().filter(wrong).take(8).map(words))
         }
     };
     report.with("reads", reads.len()).with("wrong", count)

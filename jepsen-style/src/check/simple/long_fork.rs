@@ -77,7 +77,7 @@ fn judge(groups: BTreeMap<Vec<&Value>, Vec<Shown<'_>>>) -> Report {
         _ if reads == 0 => Report::unknown("nothing was read"),
         0 => Report::pass(),
         count => Report::fail(format!("{count} forks: {}", forks[0]))
-            .with_witness(forks.into_iter().take(8)),
+            .with_evidence(forks.into_iter().take(8)),
     };
     report.with("reads", reads)
 }

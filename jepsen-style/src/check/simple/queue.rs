@@ -98,15 +98,15 @@ fn judge(
     }
     let report = if !unexpected.is_empty() {
         Report::fail(format!("{} unexpected values", unexpected.len()))
-            .with_witness(unexpected.into_iter().take(8))
+            .with_evidence(unexpected.into_iter().take(8))
     } else if !duplicated.is_empty() {
         Report::fail(format!("{} duplicated values", duplicated.len()))
-            .with_witness(duplicated.into_iter().take(8))
+            .with_evidence(duplicated.into_iter().take(8))
     } else if lost_count > unknown_dequeues {
         Report::fail(format!(
             "{lost_count} elements were lost; dequeues of unknown outcome explain at most {unknown_dequeues}"
         ))
-        .with_witness(lost.into_iter().take(8))
+        .with_evidence(lost.into_iter().take(8))
     } else if lost_count > 0 {
         Report::unknown(format!(
             "{lost_count} elements are missing; dequeues of unknown outcome may have taken them"

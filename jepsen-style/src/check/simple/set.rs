@@ -1,9 +1,9 @@
 //! Sets: every element that was added stays.
 //!
-//! Operations: `add VALUE`, and `read`, whose answer lists the elements. An element is *known* when
-//! its add is acknowledged or when a read that shows it returns, whichever is first. Every read
-//! that begins later should show it. A read that misses it is *stale* if a later read shows the
-//! element again. If none does, the element is *lost*. If no read began after the element was
+//! Operations: `add VALUE`, and `read`, whose response lists the elements. An element is *known*
+//! when its add is acknowledged or when a read that shows it returns, whichever is first. Every
+//! read that begins later should show it. A read that misses it is *stale* if a later read shows
+//! the element again. If none does, the element is *lost*. If no read began after the element was
 //! known, it was *never read*, and nothing is claimed about it.
 //!
 //! A read must not show an element that was never added, or whose add failed.
@@ -192,11 +192,11 @@ impl SetFull {
                 "{} unexpected elements were read",
                 unexpected.len()
             ))
-            .with_witness(first(unexpected))
+            .with_evidence(first(unexpected))
         } else if !lost.is_empty() {
-            Report::fail(format!("{} elements were lost", lost.len())).with_witness(first(lost))
+            Report::fail(format!("{} elements were lost", lost.len())).with_evidence(first(lost))
         } else if is_strict && !stale.is_empty() {
-            Report::fail(format!("{} elements were stale", stale.len())).with_witness(first(stale))
+            Report::fail(format!("{} elements were stale", stale.len())).with_evidence(first(stale))
         } else if stable == 0 && stale.is_empty() {
             Report::unknown("no element was known before a read began")
         } else {

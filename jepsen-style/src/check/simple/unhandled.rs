@@ -2,7 +2,7 @@
 //!
 //! A client must classify every error as failed or unknown. The outcome of an unexpected error is a
 //! guess. That is a defect of the client and not of the system, so the verdict is *unknown*. The
-//! witness lists up to 12 such errors, each with its count and first operation.
+//! evidence lists up to 12 such errors, each with its count and first operation.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Checker for UnhandledErrors {
             "{} kinds of errors were not expected",
             errors.len()
         ))
-        .with_witness(lines.take(12))
+        .with_evidence(lines.take(12))
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
         ]));
         assert_eq!(report.verdict, Verdict::Unknown);
         assert!(
-            report.witness[0].starts_with("2 times, first at event 0: index 7 of 3"),
+            report.evidence[0].starts_with("2 times, first at event 0: index 7 of 3"),
             "{report}"
         );
     }

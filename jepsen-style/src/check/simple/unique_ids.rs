@@ -1,7 +1,7 @@
 //! Unique ids: no id is generated twice.
 //!
-//! Operations: `generate`, answered with an id. An id whose answer was lost cannot collide, because
-//! no client has it.
+//! Operations: `generate`, answered with an id. An id whose response was lost cannot collide,
+//! because no client has it.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Checker for UniqueIds {
             _ if count == 0 => Report::unknown("no id was generated"),
             0 => Report::pass(),
             times => Report::fail(format!("{times} ids were generated again: {}", twice[0]))
-                .with_witness(twice.into_iter().take(8)),
+                .with_evidence(twice.into_iter().take(8)),
         };
         report.with("ids", count)
     }
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_whose_answer_was_lost_collides_with_nothing() {
+    fn an_id_whose_response_was_lost_collides_with_nothing() {
         let history = history([
             unknown(0, (0, 1), "generate", Value::Nil),
             ok(1, (2, 3), "generate", Value::Nil, 1),

@@ -9,9 +9,9 @@
 //! A line of `history.txt` has no `INFO  jepsen.util - ` and may end with an error in a fifth
 //! column.
 //!
-//! Tabs separate the columns. In the log a failed `cas` that repeats its argument is an
-//! *answer*: the server found another value than expected. It is read as a successful `cas` with
-//! the answer `false`, so that the comparison is judged. Any other failure (`:fail :read
+//! Tabs separate the columns. In the log a failed `cas` that repeats its argument is a
+//! *response*: the server found another value than expected. It is read as a successful `cas` with
+//! the response `false`, so that the comparison is judged. Any other failure (`:fail :read
 //! :timed-out`) says nothing about the state.
 
 use std::io::BufRead;
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comparison_that_failed_is_an_answer() {
+    fn a_comparison_that_failed_is_a_response() {
         let history = read(concat!(
             "INFO  jepsen.util - 4\t:invoke\t:cas\t[1 2]\n",
             "INFO  jepsen.util - 3\t:invoke\t:write\t3\n",

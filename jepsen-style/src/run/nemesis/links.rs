@@ -267,7 +267,7 @@ fn socket(port: u16, relay: u16) -> Option<String> {
         Some((end()?, end()?))
     };
     CONNECTIONS.iter().find_map(|list| {
-        #[expect(clippy::disallowed_methods, reason = "the system answers in a file")]
+        #[expect(clippy::disallowed_methods, reason = "the system responds in a file")]
         let list = std::fs::read_to_string(list).ok()?;
         let mut lines = list.lines().skip(1);
         let line = lines.find(|line| ends(line) == Some((port, relay)))?;
@@ -278,7 +278,7 @@ fn socket(port: u16, relay: u16) -> Option<String> {
 
 /// Whether a process has this socket.
 fn owns(process: u32, socket: &str) -> bool {
-    #[expect(clippy::disallowed_methods, reason = "the system answers in a folder")]
+    #[expect(clippy::disallowed_methods, reason = "the system responds in a folder")]
     let files = std::fs::read_dir(format!("/proc/{process}/fd"));
     let mut files = files.into_iter().flatten().flatten();
     files.any(|file| std::fs::read_link(file.path()).is_ok_and(|link| link == Path::new(socket)))

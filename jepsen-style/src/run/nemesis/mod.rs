@@ -9,7 +9,7 @@
 //!
 //! A nemesis is a [`Client`](crate::run::client::Client) for
 //! [`Process::Nemesis`](crate::history::Process::Nemesis). It injects faults in a simulator or into
-//! real processes; this crate has one for processes of this machine. Its answer is recorded like
+//! real processes; this crate has one for processes of this machine. Its response is recorded like
 //! that of any other operation: *ok* if the fault is active, *failed* if it could not be injected.
 //! So a run without faults does not look like a run that survived them.
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{Fault, Links, Target};
 use crate::history::Value;
 use crate::random::Random;
-use crate::run::client::{Answer, Client};
+use crate::run::client::{Client, Response};
 use crate::run::generator::Ask;
 use crate::run::threads::Blocking;
 
@@ -19,7 +19,7 @@ use crate::run::threads::Blocking;
 /// [`Process::Nemesis`](crate::history::Process::Nemesis). It injects [`Fault::Kill`] and
 /// [`Fault::Pause`], and ends them by [`Fault::Start`] and [`Fault::Resume`]. With
 /// [`linked`](Self::linked) it also injects [`Fault::Partition`]. It strikes the leader if
-/// [`led_by`](Self::led_by) tells it who leads. Its answers call the processes `n1`, `n2` and so
+/// [`led_by`](Self::led_by) tells it who leads. Its responses call the processes `n1`, `n2` and so
 /// on.
 ///
 /// ```
@@ -139,11 +139,11 @@ impl Processes {
         let shared = Arc::clone(&self.shared);
         Box::new(Blocking(move |ask: &Ask| {
             let Some(fault) = Fault::of(ask) else {
-                return Answer::failed("this is no fault");
+                return Response::failed("this is no fault");
             };
             let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
             match shared.inject(&fault) {
-                Ok(_) if matches!(fault, Fault::Partition(..)) => Answer::ok(
+                Ok(_) if matches!(fault, Fault::Partition(..)) => Response::ok(
                     shared
                         .links
                         .as_ref()
@@ -151,9 +151,9 @@ impl Processes {
                 ),
                 Ok(nodes) => {
                     let names = nodes.into_iter().map(|number| format!("n{number}").into());
-                    Answer::ok(Value::list(names))
+                    Response::ok(Value::list(names))
                 }
-                Err(error) => Answer::failed(error.to_string()),
+                Err(error) => Response::failed(error.to_string()),
             }
         }))
     }

@@ -23,7 +23,7 @@ pub(crate) struct Settings {
 /// The verdict on a history.
 pub(crate) struct Judged {
     pub(crate) report: Report,
-    /// The order that explains the answers. `None` if it was not asked for, if the checker finds
+    /// The order that explains the responses. `None` if it was not asked for, if the checker finds
     /// none, or if the time has ended.
     pub(crate) order: Option<Linearization>,
 }
@@ -133,21 +133,21 @@ fn linear<M: Model>(model: M, history: &History, settings: &Settings) -> Judged 
     }
 }
 
-/// The report on the operations that cause a failure. If the time has ended, it is the old one.
+/// The report on the operations that cause a failure. If the time has ended, `report` stays.
 fn shrunk<M: Model>(checker: &Linearizability<M>, history: &History, report: Report) -> Report {
     let small = checker.shrink(history, 2000);
     let mut shrunk = guarded(checker, &small);
     if shrunk.verdict != Verdict::Fail {
         return report;
     }
-    shrunk.witness.push(format!(
+    shrunk.evidence.push(format!(
         "The operations that cause the failure ({} of {}):",
         small.len(),
         history.len()
     ));
     let lines = small.operations().iter();
     shrunk
-        .witness
+        .evidence
         .extend(lines.map(|operation| format!("  {operation}")));
     shrunk
 }

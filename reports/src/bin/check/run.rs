@@ -99,7 +99,7 @@ fn print(
                 "operations": verdicts.operations,
                 "seconds": seconds,
                 "peak_memory": peak_memory(),
-                "witness": report.witness,
+                "evidence": report.evidence,
                 "details": report.details,
                 "parts": report.parts,
             });
@@ -124,7 +124,7 @@ fn print(
                 "operations": 0,
                 "seconds": seconds,
                 "peak_memory": peak_memory(),
-                "witness": [],
+                "evidence": [],
                 "details": {},
                 "parts": {},
             });
@@ -148,7 +148,7 @@ fn forget_peak() {
 fn peak_memory() -> Option<u64> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "an answer of the system in the form of a file"
+        reason = "a response of the system in the form of a file"
     )]
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

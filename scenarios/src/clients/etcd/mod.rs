@@ -219,7 +219,7 @@ impl Traffic {
         shared.until(ENDS_WITHIN, |state| state.tasks == 0).await;
 
         let mut recording = std::mem::take(&mut shared.state().recording);
-        recording.conditions.calm = Some(calm);
+        recording.conditions.healed = Some(calm);
         recording.calls.sort_by_key(|call| call.began);
         recording
     }

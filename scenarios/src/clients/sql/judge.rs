@@ -109,7 +109,7 @@ pub(super) fn blame(call: &Call, reason: String) -> Report {
     let lines = std::iter::once(line(call)).chain(statements);
     Report::fail(reason)
         .blaming(&call.operation)
-        .with_witness(lines)
+        .with_evidence(lines)
 }
 
 fn line(call: &Call) -> String {
@@ -214,7 +214,7 @@ fn real_time(calls: &[Call], places: &BTreeMap<u32, usize>) -> Result<(), Report
         {
             let reason = format!("a transaction found {found} commits after {length} were known");
             let before = format!("it began after the end of {}", line(witness));
-            return Err(blame(call, reason).with_witness([before]));
+            return Err(blame(call, reason).with_evidence([before]));
         }
     }
     Ok(())

@@ -80,7 +80,7 @@ fn repeat(
         (got, _) => (format!("{got:?}"), format!("{expected:?}")),
     };
     let reason = format!("a plain SQLite gives another result after {place} commits");
-    Err(blame(call, reason).with_witness([
+    Err(blame(call, reason).with_evidence([
         format!("the statement: {}", statement.sql),
         format!("the cluster: {got:.SHOWN$}"),
         format!("a plain SQLite: {expected:.SHOWN$}"),

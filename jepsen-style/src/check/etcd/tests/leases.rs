@@ -30,14 +30,14 @@ fn lease_lives_its_whole_time_after_each_renewal_and_then_ends() {
     }];
     let renewed =
         |story: Story, revision| story.ok(Request::Renew(7), revision, Response::Lease(7, 3));
-    leased().after(3 * SECOND).witness(3, &gone).passes();
+    leased().after(3 * SECOND).observe(3, &gone).passes();
     leased()
         .after(2 * SECOND)
-        .witness(3, &gone)
+        .observe(3, &gone)
         .fails("has to live until 3.001 s");
     renewed(leased().after(2 * SECOND), 2)
         .after(2 * SECOND)
-        .witness(3, &gone)
+        .observe(3, &gone)
         .fails("has to live until");
     leased()
         .after(4 * SECOND)
@@ -46,7 +46,7 @@ fn lease_lives_its_whole_time_after_each_renewal_and_then_ends() {
         .fails("had to be gone");
     let mut eternal = leased().after(20 * SECOND).at(2);
     eternal.clone().passes();
-    eternal.recording.conditions.calm = Some(1);
+    eternal.recording.conditions.healed = Some(1);
     eternal.fails("lease 7 had to be gone");
 }
 
