@@ -173,7 +173,7 @@ async fn a_log_of_large_values_is_cut_by_its_bytes() {
         replica
             .upkeep()
             .log_bytes()
-            .is_some_and(|bytes| bytes < log_size::MOST_BYTES)
+            .is_some_and(|bytes| bytes < size::MOST_BYTES)
     })
     .await;
     let purged = replica.metrics().unwrap().purged.unwrap().index;
@@ -182,7 +182,7 @@ async fn a_log_of_large_values_is_cut_by_its_bytes() {
     let node = Node::start(config, Beginning::Existing).await.unwrap();
     // The bytes that were there at the start are counted too.
     let bytes = node.replica().upkeep().log_bytes().unwrap();
-    assert!((20 << 20..log_size::MOST_BYTES).contains(&bytes), "{bytes}");
+    assert!((20 << 20..size::MOST_BYTES).contains(&bytes), "{bytes}");
     until("it leads again", || node.replica().leader().is_some()).await;
     node.replica().read_index().unwrap().pass().await.unwrap();
     for key in ["key0", "key69"] {

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::cluster::joined;
 use crate::nodes::{config, until};
 
-/// Sends an HTTP request and returns the head and the content of the answer.
+/// Sends an HTTP request and returns the head and the content of the response.
 async fn exchange(address: &str, request: &str, body: &str) -> (String, String) {
     let mut stream = runtime::connect(address).await.unwrap();
     let length = body.len();

@@ -13,7 +13,7 @@ use quorate::node::{Invitation, NodeError, Wipe};
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::join::RoleWanted;
 use quorate::proto::store::command::Body;
-use quorate::raft::log::segments::{Journal, Piggyback, Step};
+use quorate::raft::log::segments::{Piggyback, SegmentLog, Step};
 use quorate::raft::types;
 use quorate::runtime;
 use quorate::runtime::WallTime;
@@ -160,11 +160,11 @@ fn change_log(directory: &Path, step: impl FnOnce(u64, u64) -> Step) {
     let place = Databases::new(directory, None);
     let record = Directory::new(runtime::disk(), directory.to_owned()).look(Beginning::Existing);
     let node = record.unwrap().unwrap().identity.node;
-    let opened = Journal::open(runtime::disk(), &place, OpenMode::MustExist, node);
-    let (mut journal, contents) = opened.unwrap();
+    let opened = SegmentLog::open(runtime::disk(), &place, OpenMode::MustExist, node);
+    let (mut segment_log, contents) = opened.unwrap();
     let last = contents.last.unwrap();
     let step = step(types::term_of(&last), last.index);
-    journal.write(&[step], &Piggyback::default()).unwrap();
+    segment_log.write(&[step], &Piggyback::default()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,7 +11,7 @@ use std::{fs, thread};
 use libtest_mimic::{Arguments, Trial};
 use quorate_reports::page::pack::unpack;
 use quorate_reports::{RunDocument, Verdict};
-use quorate_scenarios::catalog;
+use quorate_scenarios::scenario::catalog;
 use quorate_scenarios::worlds::processes::Program;
 use quorate_scenarios::worlds::processes::sandbox::Sandbox;
 

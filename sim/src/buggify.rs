@@ -2,7 +2,7 @@
 
 /// All points of core. A soak reports those at which nothing ever happened.
 pub const POINTS: [&str; 29] = [
-    "buggify/append.answer-lost",
+    "buggify/append.response-lost",
     "buggify/apply.begun",
     "buggify/apply.committed",
     "buggify/certificate.signed",

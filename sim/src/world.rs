@@ -1,4 +1,4 @@
-//! The simulator's world, with a [`Witness`] as its observer.
+//! The simulator's world, with an [`InvariantObserver`].
 
 use std::any::Any;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use tracing::level_filters::LevelFilter;
 
 use crate::engine::Engine;
 use crate::host::HostId;
-use crate::invariants::{Witness, kind};
+use crate::invariants::{InvariantObserver, kind};
 use crate::seed::Seed;
 use crate::trace::{Detail, Keep};
 
 /// A world in which the invariants check every event of a node.
-pub type SimulatedWorld<E> = quorate_simulator::world::SimulatedWorld<E, Witness>;
+pub type SimulatedWorld<E> = quorate_simulator::world::SimulatedWorld<E, InvariantObserver>;
 
 /// Runs `body` in a new world with all invariants, on a thread of its own.
 ///
@@ -26,10 +26,10 @@ pub fn simulate<E: Engine, T: Send>(
     keep: Keep,
     body: impl FnOnce(&mut SimulatedWorld<E>) -> T + Send,
 ) -> T {
-    simulate_with(seed, keep, Witness::new(), body)
+    simulate_with(seed, keep, InvariantObserver::new(), body)
 }
 
-impl Observer for Witness {
+impl Observer for InvariantObserver {
     fn observe(
         &self,
         time: Duration,

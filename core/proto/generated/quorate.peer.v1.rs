@@ -193,7 +193,7 @@ pub mod propose_outcome {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
-        Answer(super::Answer),
+        Applied(super::CommandResponse),
         #[prost(uint64, tag = "2")]
         NotLeader(u64),
         #[prost(message, tag = "3")]
@@ -207,14 +207,14 @@ pub mod propose_outcome {
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Answer {
-    #[prost(oneof = "answer::Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    pub answer: ::core::option::Option<answer::Answer>,
+pub struct CommandResponse {
+    #[prost(oneof = "command_response::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub kind: ::core::option::Option<command_response::Kind>,
 }
 /// Nested message and enum types in `Answer`.
-pub mod answer {
+pub mod command_response {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Answer {
+    pub enum Kind {
         #[prost(message, tag = "1")]
         Blank(super::Nothing),
         #[prost(message, tag = "2")]

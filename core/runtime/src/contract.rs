@@ -191,7 +191,7 @@ async fn closed_port_refuses(_: PathBuf, host: String) {
     drop(listener);
     let refused = timeout(Duration::from_secs(5), runtime::connect(&address))
         .await
-        .expect("an answer");
+        .expect("a response");
     assert!(refused.is_err());
 }
 

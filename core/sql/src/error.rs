@@ -54,7 +54,7 @@ impl From<rusqlite::Error> for SqlError {
             rusqlite::Error::SqliteFailure(failure, Some(text)) => {
                 (failure.extended_code.get(), text)
             }
-            // Its own text would repeat the whole statement.
+            // The error's own text would repeat the whole statement.
             rusqlite::Error::SqlInputError { error, msg, .. } => (error.extended_code.get(), msg),
             rusqlite::Error::SqliteFailure(failure, None) => {
                 (failure.extended_code.get(), failure.to_string())

@@ -10,11 +10,11 @@ const INTENT_BYTES: usize = 4 << 10;
 /// What a statement needs when it begins a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// It probably only reads. `WITH` may turn out to write.
+    /// The statement probably only reads. `WITH` may turn out to write.
     Read,
-    /// It is libSQL's `BEGIN TRANSACTION READONLY`, which SQLite does not know.
+    /// The statement is libSQL's `BEGIN TRANSACTION READONLY`, which SQLite does not know.
     BeginReadOnly,
-    /// It may write, or begins a transaction that may.
+    /// The statement may write, or begins a transaction that may.
     Write,
 }
 

@@ -139,5 +139,5 @@ fn check_size(backend: &impl Backend, request: &impl Message) -> Result<(), Etcd
 /// response.
 pub(super) fn misfit(_: &Response) -> Status {
     tracing::error!("a proposal was answered by another's response");
-    Status::internal("the answer does not belong to the request")
+    Status::internal("the response does not belong to the request")
 }

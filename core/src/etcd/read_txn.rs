@@ -51,7 +51,7 @@ pub(super) fn consistency(request: &TxnRequest) -> Option<Consistency> {
 }
 
 /// The error for a response longer than [`LONGEST_RESPONSE`].
-const TOO_LONG: &str = "etcdserver: the answer to the transaction is too long";
+const TOO_LONG: &str = "etcdserver: the response to the transaction is too long";
 
 /// How often a transaction starts again because compaction removed its revision.
 const ATTEMPTS: usize = 8;

@@ -49,9 +49,9 @@ const LONG_METHODS: [&str; 6] = [
 /// How long a call may last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// It ends by itself.
+    /// The call ends by itself.
     Short,
-    /// It lasts as long as its client wants.
+    /// The call lasts as long as its client wants.
     Long,
 }
 
@@ -165,7 +165,7 @@ impl Pools {
 pub(super) enum Standing<'a> {
     /// Authentication is off.
     Unchecked,
-    /// It has proved that it is this user.
+    /// The caller has proved that it is this user.
     User(&'a str),
     /// Authentication is on, and it has no valid user.
     Anonymous,

@@ -90,7 +90,7 @@ pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
 }
 
 /// Whether a member of the cluster responds at one of these addresses.
-pub async fn is_answered(view: &MemberView, addresses: &[String]) -> bool {
+pub async fn responds(view: &MemberView, addresses: &[String]) -> bool {
     let pins = pins(view);
     let response = greet(addresses, view.cluster, &pins, NodeId(0));
     response.await.is_some()
@@ -175,7 +175,7 @@ impl Driver<'_> {
             input = match next {
                 Some(next) if runtime::now() < self.deadline => next,
                 // After the deadline, a finished disk write or a response is still used.
-                Some(next @ (Input::Durable | Input::Answered { .. })) => next,
+                Some(next @ (Input::Durable | Input::Responded { .. })) => next,
                 Some(Input::Broken { reason }) => Input::TimeIsUp {
                     problem: Some(reason),
                 },
@@ -221,7 +221,7 @@ impl Driver<'_> {
                 reason: explain(&error),
             },
             Err(elapsed) => Input::Broken {
-                reason: format!("no answer: {elapsed}"),
+                reason: format!("no response: {elapsed}"),
             },
         }
     }
@@ -256,7 +256,7 @@ impl Driver<'_> {
         match self.client.as_mut() {
             None => lost(),
             Some(client) => match client.submit(request).await {
-                Ok(reply) => Input::Answered {
+                Ok(reply) => Input::Responded {
                     reply: reply.into_inner(),
                     now: runtime::wall(),
                 },

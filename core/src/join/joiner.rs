@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::clock_skew::Gap;
 use super::line::JoinLine;
-use super::signed_answer;
+use super::signed_response;
 use super::token::Claim;
 use crate::ids::{ClusterId, Epoch, NodeId};
 use crate::membership::address::Address;
@@ -74,9 +74,9 @@ impl std::fmt::Debug for Attempt {
 /// Everything that a node keeps of its join.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    /// Its id.
+    /// The joiner's id.
     pub node: NodeId,
-    /// Its key.
+    /// The joiner's key.
     pub key: PrivateKey,
     /// The certificate for it.
     pub certificate: CertificateDer<'static>,
@@ -127,7 +127,7 @@ pub enum Input {
         now: WallTime,
     },
     /// The member responded to the request.
-    Answered {
+    Responded {
         /// The member's reply.
         reply: SubmitReply,
         /// This machine's wall clock when the reply arrived.
@@ -208,8 +208,8 @@ pub enum JoinFailure {
     #[error("this machine's clock is {0} the cluster's: set it, then join again")]
     ClockOff(Gap),
     /// The response is not one that a member of this cluster would send.
-    #[error("the answer makes no sense: {0}")]
-    BadAnswer(&'static str),
+    #[error("the response makes no sense: {0}")]
+    BadResponse(&'static str),
     /// No member could be reached, or none decided, in time.
     #[error("no member could be reached in time:{}", list(attempts))]
     OutOfTime {
@@ -296,7 +296,7 @@ impl Joiner {
                 self.enter(State::Greeting, Effect::SendHello)
             }
             (State::Greeting, Input::Hello { hello, now }) => self.ask(&hello, now),
-            (State::Asking, Input::Answered { reply, now }) => self.on_reply(reply, now),
+            (State::Asking, Input::Responded { reply, now }) => self.on_reply(reply, now),
             (State::Connecting | State::Greeting | State::Asking, Input::Broken { reason }) => {
                 self.next_address(reason)
             }
@@ -414,7 +414,7 @@ impl Joiner {
                 }
                 // The attempt is kept: the cluster may have admitted this node after all.
                 Err(reason) => {
-                    self.enter(State::Ended, Effect::Fail(JoinFailure::BadAnswer(reason)))
+                    self.enter(State::Ended, Effect::Fail(JoinFailure::BadResponse(reason)))
                 }
             },
             Some(Outcome::Refused(Refused { why, .. }))
@@ -433,7 +433,7 @@ impl Joiner {
                 let pause = Duration::from_millis(later.after_ms).min(LONGEST_BACKOFF);
                 self.ask_later(later.text, pause)
             }
-            None => self.next_address("an empty answer".to_owned()),
+            None => self.next_address("an empty response".to_owned()),
         }
     }
 
@@ -476,7 +476,7 @@ impl Joiner {
             .trusted
             .iter()
             .filter_map(|ca| name::public_key(ca).ok());
-        if !keys.any(|ca| signed_answer::is_signed_by(admitted, ca)) {
+        if !keys.any(|ca| signed_response::is_signed_by(admitted, ca)) {
             return Err("the member view is not signed by the CA that the join line names");
         }
         Ok(Membership {

@@ -9,7 +9,7 @@
 //! | `joiner.rs` | [`joiner::Joiner`]: the side that wants to join, as a pure machine |
 //! | `bootstrap.rs` | what the first node makes instead of joining |
 //! | `inviter.rs` | [`inviter::Inviter`]: the side that decides, as a pure machine |
-//! | `signed_answer.rs` | certificate and member view, which a relay cannot change |
+//! | `signed_response.rs` | certificate and member view, which a relay cannot change |
 //! | `identity_files.rs` | what a join leaves on the disk |
 //! | `driver.rs` | carries the joiner's effects out over a runtime |
 //! | `service.rs` | the service for strangers, which lets the leader decide |
@@ -46,7 +46,7 @@ pub mod inviter;
 pub mod joiner;
 pub mod line;
 pub mod service;
-pub mod signed_answer;
+pub mod signed_response;
 pub mod token;
 
 pub use line::{JoinLine, LineError};

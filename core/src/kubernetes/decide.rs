@@ -48,7 +48,7 @@ impl fmt::Display for Fact {
 pub(super) struct Run {
     pub(super) fingerprint: [u8; 32],
     pub(super) started: Instant,
-    /// Its last successful probe.
+    /// The program's last successful probe.
     pub(super) alive: Option<Instant>,
     /// When it was sent SIGTERM.
     pub(super) terminated: Option<Instant>,

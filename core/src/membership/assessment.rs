@@ -12,11 +12,11 @@ use crate::runtime::Instant;
 /// A member: its row of the member table, and what the leader observed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssessedMember {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
-    /// Its role in the member table.
+    /// The member's role in the member table.
     pub role: Role,
-    /// Its failure domain.
+    /// The member's failure domain.
     pub failure_domain: String,
     /// The roles that it may take. Members that were lost for very long count as leaving.
     pub duty: Duty,

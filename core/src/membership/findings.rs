@@ -1,4 +1,4 @@
-//! Finds trouble in the status of a cluster, and says what to do about it.
+//! Finds problems in the status of a cluster, and says what to do about them.
 //!
 //! A finding never changes the exit code of `quorate status`: the cluster still takes writes. The
 //! table of findings in `core/docs/operations.md` has the same thresholds.
@@ -31,7 +31,7 @@ const HISTORY_LIMIT: i64 = 1_000_000;
 /// The part of the quota from which a database is nearly full, in percent.
 const QUOTA_WARNING_PERCENT: u64 = 80;
 
-/// One piece of trouble.
+/// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The kind, for programs.
@@ -39,7 +39,8 @@ pub struct Finding {
     /// The name of the member. `None` if the finding concerns the whole cluster.
     pub member: Option<String>,
     /// What is wrong.
-    pub trouble: String,
+    #[serde(rename = "trouble")]
+    pub problem: String,
     /// What the operator should do.
     pub advice: &'static str,
 }
@@ -81,7 +82,7 @@ pub struct LeaderFacts<'a> {
     pub issued: &'a [IssuedCertificate],
 }
 
-/// All trouble that `status` shows: that of the cluster, then that of each member.
+/// All problems that `status` shows: those of the cluster, then those of each member.
 #[must_use]
 pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
     let usual_clock = usual_clock(status);
@@ -106,19 +107,19 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
 }
 
 impl Finding {
-    fn of_cluster(kind: Kind, trouble: String, advice: &'static str) -> Self {
+    fn of_cluster(kind: Kind, problem: String, advice: &'static str) -> Self {
         Self {
             kind,
             member: None,
-            trouble,
+            problem,
             advice,
         }
     }
 
-    fn of(node: &NodeStatus, kind: Kind, trouble: String, advice: &'static str) -> Self {
+    fn of(node: &NodeStatus, kind: Kind, problem: String, advice: &'static str) -> Self {
         Self {
             member: Some(node.name.clone()),
-            ..Self::of_cluster(kind, trouble, advice)
+            ..Self::of_cluster(kind, problem, advice)
         }
     }
 }
@@ -127,7 +128,7 @@ impl Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let subject = self.member.as_deref().unwrap_or("cluster");
-        write!(f, "{subject}: {}. {}", self.trouble, self.advice)
+        write!(f, "{subject}: {}. {}", self.problem, self.advice)
     }
 }
 
@@ -139,9 +140,9 @@ fn responds(node: &NodeStatus) -> bool {
 fn shape(status: &Status) -> Option<Finding> {
     let copies = &status.failure_domains.copies;
     if status.nodes.len() == 2 {
-        let trouble = "two machines survive no failure of the one that votes".to_owned();
+        let problem = "two machines survive no failure of the one that votes".to_owned();
         let advice = "Add a third machine with `quorate add-node`";
-        return Some(Finding::of_cluster(Kind::TwoMembers, trouble, advice));
+        return Some(Finding::of_cluster(Kind::TwoMembers, problem, advice));
     }
     if copies.len() != 2 {
         return None;
@@ -153,11 +154,11 @@ fn shape(status: &Status) -> Option<Finding> {
             .count()
     };
     let larger = copies.keys().max_by_key(votes)?;
-    let trouble = format!(
+    let problem = format!(
         "the data are in two failure domains, and the loss of {larger} stops the cluster, however many machines each has"
     );
     let advice = "Add a machine in a third place, with a --failure-domain of its own";
-    Some(Finding::of_cluster(Kind::TwoDomains, trouble, advice))
+    Some(Finding::of_cluster(Kind::TwoDomains, problem, advice))
 }
 
 fn history(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
@@ -168,10 +169,10 @@ fn history(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
         _ => HISTORY_LIMIT,
     };
     (kept >= limit && !facts.compacts).then(|| {
-        let trouble = format!("no compaction has dropped any of the last {kept} revisions");
+        let problem = format!("no compaction has dropped any of the last {kept} revisions");
         let advice =
             "Start every node with --auto-compaction-retention 1h, or history will fill the quota";
-        Finding::of_cluster(Kind::NoCompaction, trouble, advice)
+        Finding::of_cluster(Kind::NoCompaction, problem, advice)
     })
 }
 
@@ -179,9 +180,9 @@ fn quota(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
     let bytes = leader.report.database_bytes?;
     let percent = bytes.saturating_mul(100).checked_div(facts.quota_bytes?)?;
     (percent >= QUOTA_WARNING_PERCENT).then(|| {
-        let trouble = format!("the database has reached {percent} % of its quota");
+        let problem = format!("the database has reached {percent} % of its quota");
         let advice = "Delete keys, compact and defragment, or raise --quota-backend-bytes";
-        Finding::of_cluster(Kind::Quota, trouble, advice)
+        Finding::of_cluster(Kind::Quota, problem, advice)
     })
 }
 
@@ -196,27 +197,27 @@ fn client_certificates(issued: &[IssuedCertificate], now_ms: u64) -> Option<Find
     let left = newest.values().filter_map(|at| at.checked_sub(now_ms));
     let left: Vec<u64> = left.filter(|left| *left < CERTIFICATE_WARNING_MS).collect();
     let (count, first) = (left.len(), span(*left.iter().min()?));
-    let trouble = format!("{count} certificate(s) of clients expire soon, the first in {first}");
+    let problem = format!("{count} certificate(s) of clients expire soon, the first in {first}");
     let advice =
         "See `quorate client-cert list`, and issue new ones with `quorate client-cert NAME`";
-    Some(Finding::of_cluster(Kind::Certificate, trouble, advice))
+    Some(Finding::of_cluster(Kind::Certificate, problem, advice))
 }
 
 fn lost(node: &NodeStatus) -> Option<Finding> {
     (node.contact == "lost").then(|| {
-        let trouble = format!("it has not responded for {}", span(node.silent_ms));
+        let problem = format!("it has not responded for {}", span(node.silent_ms));
         let advice =
             "Start it again. If it is gone for good, run `quorate remove-node NAME --force`";
-        Finding::of(node, Kind::LostMember, trouble, advice)
+        Finding::of(node, Kind::LostMember, problem, advice)
     })
 }
 
 fn disk(node: &NodeStatus) -> Option<Finding> {
     let took = node.report.sync_ms.filter(|took| *took > SYNC_LIMIT_MS)?;
-    let trouble = format!("its disk is slow: the last fsync took {took:.0} ms");
+    let problem = format!("its disk is slow: the last fsync took {took:.0} ms");
     let advice =
         "If that lasts, stop other writers to that disk, or move the data directory to an SSD";
-    Some(Finding::of(node, Kind::SlowDisk, trouble, advice))
+    Some(Finding::of(node, Kind::SlowDisk, problem, advice))
 }
 
 fn link(node: &NodeStatus) -> Option<Finding> {
@@ -224,9 +225,9 @@ fn link(node: &NodeStatus) -> Option<Finding> {
         .report
         .round_trip_ms
         .filter(|_| node.report.is_slow())?;
-    let trouble = format!("its link is long: a round trip from the leader takes {took:.0} ms");
+    let problem = format!("its link is long: a round trip from the leader takes {took:.0} ms");
     let advice = "Keep most voters and the clients near the leader, or move the leader with `etcdctl move-leader`";
-    Some(Finding::of(node, Kind::LongLink, trouble, advice))
+    Some(Finding::of(node, Kind::LongLink, problem, advice))
 }
 
 /// How far most clocks of members with data are ahead of the leader's, in milliseconds. The
@@ -246,24 +247,24 @@ fn clock(node: &NodeStatus, usual: i64) -> Option<Finding> {
     (ahead.unsigned_abs() > CLOCK_LIMIT_MS).then(|| {
         let side = if ahead < 0 { "behind" } else { "ahead of" };
         let off = span(ahead.unsigned_abs());
-        let trouble = format!("its clock is {off} {side} the others'");
+        let problem = format!("its clock is {off} {side} the others'");
         let advice = "Synchronize it by NTP, as with `timedatectl set-ntp true`";
-        Finding::of(node, Kind::Clock, trouble, advice)
+        Finding::of(node, Kind::Clock, problem, advice)
     })
 }
 
 fn own_certificate(node: &NodeStatus, now_ms: u64) -> Option<Finding> {
     let end = near_end(node.report.certificate_expires_ms?, now_ms)?;
-    let trouble = format!("its certificate {end}, and it has not been renewed");
+    let problem = format!("its certificate {end}, and it has not been renewed");
     let advice = "Check its clock, and read in its log why the renewal fails";
-    Some(Finding::of(node, Kind::Certificate, trouble, advice))
+    Some(Finding::of(node, Kind::Certificate, problem, advice))
 }
 
 fn certificate_file(node: &NodeStatus, now_ms: u64) -> Option<Finding> {
     let end = near_end(node.report.cert_file_expires_ms?, now_ms)?;
-    let trouble = format!("the certificate of its --cert-file {end}");
+    let problem = format!("the certificate of its --cert-file {end}");
     let advice = "Replace the file: the node takes the new one without a restart";
-    Some(Finding::of(node, Kind::Certificate, trouble, advice))
+    Some(Finding::of(node, Kind::Certificate, problem, advice))
 }
 
 /// The end of a certificate in words, if it is near or past.

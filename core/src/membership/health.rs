@@ -29,12 +29,12 @@ pub enum Arrival {
 /// Whether a node responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// It responded a moment ago.
+    /// The member responded a moment ago.
     Responding,
-    /// It has not responded for this time. It does not count towards a quorum and is not replaced
-    /// yet.
+    /// The member has not responded for this time. It does not count towards a quorum and is not
+    /// replaced yet.
     Silent(Duration),
-    /// It has not responded for this time and counts as lost.
+    /// The member has not responded for this time and counts as lost.
     Lost(Duration),
 }
 
@@ -99,8 +99,8 @@ impl NodeHealth {
                 self.last_flap = now;
                 self.stable_since = Some(now);
             }
-            // It was lost before its first response, so it has to be stable again, even if it was
-            // established.
+            // The member was lost before its first response, so it has to be stable again, even if
+            // it was established.
             (Contact::Lost(_), None) => self.stable_since = Some(now),
             (_, None) if self.arrival == Arrival::Newcomer => self.stable_since = Some(now),
             _ => {}
@@ -231,7 +231,7 @@ impl Health {
     }
 
     /// Notes that `node`, which gets no heartbeats, responded to a status request.
-    pub fn answered(&mut self, node: NodeId, policy: &Policy, now: Instant) {
+    pub fn responded(&mut self, node: NodeId, policy: &Policy, now: Instant) {
         self.note(node, None, Pace::Questions, policy, now);
     }
 
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn a_spare_is_asked_seldom_and_given_more_time() {
         let (mut health, policy) = watched(Arrival::Established);
-        health.answered(NODE, &policy, at(100));
+        health.responded(NODE, &policy, at(100));
         assert_eq!(contact(&health, &policy, 12_100), Contact::Responding);
         assert!(matches!(
             contact(&health, &policy, 20_099),
@@ -441,7 +441,7 @@ mod tests {
         let caught_up = |health: &Health| health.node(NODE).unwrap().caught_up(&policy, at(400));
         health.heard(NODE, Some(0), &policy, at(100));
         assert!(caught_up(&health));
-        health.answered(NODE, &policy, at(200));
+        health.responded(NODE, &policy, at(200));
         assert!(!caught_up(&health), "it is a spare");
         health.heard(NODE, None, &policy, at(300));
         assert!(!caught_up(&health), "it is to begin a new log");

@@ -14,7 +14,7 @@
 //! | `plan.rs` | the types of that plan |
 //! | `rotation.rs` | the next step of a rotation of the CAs |
 //! | `status.rs` | the cluster's status for operators |
-//! | `findings.rs` | the trouble that a status shows, and what to do about it |
+//! | `findings.rs` | the problems that a status shows, and what to do about them |
 //! | `view.rs` | [`MemberView`]: the members as of one log index, for nodes without a state too |
 //! | `address.rs` | addresses of nodes |
 //! | `address_book.rs` | addresses of members that moved and are not in the member table yet |

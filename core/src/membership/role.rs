@@ -111,7 +111,7 @@ pub enum Duty {
     Any,
     /// Only a spare.
     SpareOnly,
-    /// It gives up its role step by step, and is removed as a spare.
+    /// The member gives up its role step by step, and is removed as a spare.
     Leaving,
 }
 
@@ -128,9 +128,9 @@ pub enum Signer {
 /// A member's row of the member table, as the planner uses it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberFacts {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
-    /// Its role in the member table.
+    /// The member's role in the member table.
     pub role: Role,
     /// Nodes with equal strings are expected to fail together.
     pub failure_domain: String,

@@ -18,7 +18,7 @@
 //!                                         // or "unavailable" (no quorum)
 //!   "high_availability": true,
 //!   "alarms": [{"member": "rack-1", "alarm": "NOSPACE"}],
-//!   "findings": [{                        // trouble that does not stop the cluster yet
+//!   "findings": [{                        // problems that do not stop the cluster yet
 //!     "kind": "slow_disk", "member": "rack-1", "trouble": "…", "advice": "…"
 //!   }],
 //!   "leader": "a",                        // null when the responding node knows of none
@@ -113,7 +113,7 @@ pub struct Status {
     pub high_availability: bool,
     /// The alarms that keep the cluster from taking writes until an operator ends them.
     pub alarms: Vec<Alarm>,
-    /// Trouble that does not stop the cluster yet. [`Self::compute`] leaves it empty.
+    /// Problems that do not stop the cluster yet. [`Self::compute`] leaves it empty.
     pub findings: Vec<Finding>,
     /// The leader.
     pub leader: Option<String>,
@@ -168,11 +168,11 @@ pub struct DomainStatus {
 /// One member.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The member's id.
     pub id: String,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its role.
+    /// The member's role.
     pub role: Role,
     /// `responding`, `silent` or `lost`.
     pub contact: &'static str,
@@ -182,7 +182,7 @@ pub struct NodeStatus {
     pub caught_up: bool,
     /// Log entries behind, when it last responded.
     pub lag: Option<u64>,
-    /// Its failure domain.
+    /// The member's failure domain.
     pub failure_domain: String,
     /// The addresses for members.
     pub peer_addresses: Vec<String>,
@@ -190,7 +190,7 @@ pub struct NodeStatus {
     pub client_addresses: Vec<String>,
     /// Whether it is leaving.
     pub leaving: bool,
-    /// Its last report of itself.
+    /// The member's last report of itself.
     #[serde(flatten)]
     pub report: NodeReport,
 }
@@ -218,13 +218,13 @@ pub struct NodeReport {
     pub certificate_expires_ms: Option<u64>,
     /// The same for the certificate in its `--cert-file`, if it has one.
     pub cert_file_expires_ms: Option<u64>,
-    /// Its current revision, if it has a state.
+    /// The member's current revision, if it has a state.
     pub revision: Option<i64>,
-    /// Its compacted revision; -1 before the first compaction.
+    /// The member's compacted revision; -1 before the first compaction.
     pub compacted_revision: Option<i64>,
     /// The size of its state database, in bytes.
     pub database_bytes: Option<u64>,
-    /// Its settings for the planner, if they differ from the leader's.
+    /// The member's settings for the planner, if they differ from the leader's.
     pub other_aims: Option<String>,
 }
 

@@ -46,7 +46,7 @@ pub enum ViewError {
     /// The bytes are not a view.
     #[error("the member view is damaged")]
     Malformed,
-    /// It names no cluster, or no CA to trust.
+    /// The view names no cluster, or no CA to trust.
     #[error("the member view names no {0}")]
     Incomplete(&'static str),
 }

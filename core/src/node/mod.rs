@@ -1,7 +1,7 @@
 //! A node: its directory, its identity, its replica, the services, and the tasks beside them.
 //!
-//! This file has [`Node`]: the order in which all parts start and stop. A part imports only from the
-//! parts above it in this table, and never from this file.
+//! This file has [`Node`]: the order in which all parts start and stop. A part imports only from
+//! the parts above it in this table, and never from this file.
 //!
 //! | part | what it holds |
 //! |---|---|

@@ -525,7 +525,7 @@ fn cut_batch(waiting: &mut Vec<Waiting>) -> Vec<Waiting> {
 
 fn outcome_in(outcome: peer::ProposeOutcome) -> Result<Response, ProposeError> {
     match outcome.outcome {
-        Some(propose_outcome::Outcome::Answer(response)) => {
+        Some(propose_outcome::Outcome::Applied(response)) => {
             response_in(response).map_err(|_| ProposeError::Unknown)
         }
         Some(propose_outcome::Outcome::NotLeader(node)) => Err(ProposeError::NotLeader(

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::log::Log;
-use super::log::segments::{Journal, PeerPosition};
+use super::log::segments::{PeerPosition, SegmentLog};
 use super::rollback::divergence::Divergence;
 use crate::ids::NodeId;
 use crate::runtime;
@@ -139,7 +139,7 @@ impl OpenStores {
 /// When they cannot be created.
 pub fn make_stores(databases: &Databases, me: NodeId) -> Result<(), StartError> {
     rewrite_wal(databases)?;
-    Journal::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
+    SegmentLog::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
     State::open(databases, OpenMode::CreateIfMissing)?.make_durable()?;
     Ok(())
 }

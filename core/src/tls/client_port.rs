@@ -55,10 +55,10 @@ pub struct CertificateFiles {
 /// The clients that are accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Callers {
-    /// Those with a certificate of the cluster's CA. Its common name is their user.
+    /// Clients with a certificate of the cluster's CA. Its common name is their user.
     #[default]
     OfCluster,
-    /// Those with a certificate of one of the CAs in a PEM file.
+    /// Clients with a certificate of one of the CAs in a PEM file.
     OfFile {
         /// The file.
         path: PathBuf,

@@ -31,27 +31,27 @@ pub enum Standing {
 /// The reason to reject a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRefusal {
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     #[error("node {node} belongs to cluster {theirs}, not to {ours}")]
     WrongCluster {
         /// The peer.
         node: NodeId,
-        /// Its cluster.
+        /// The peer's cluster.
         theirs: ClusterId,
         /// This node's epoch.
         ours: ClusterId,
     },
-    /// It belongs to another epoch of the cluster.
+    /// The peer belongs to another epoch of the cluster.
     #[error("node {node} is of epoch {theirs}, the cluster is in {ours}")]
     WrongEpoch {
         /// The peer.
         node: NodeId,
-        /// Its epoch.
+        /// The peer's epoch.
         theirs: Epoch,
         /// This node's epoch.
         ours: Epoch,
     },
-    /// It was removed from the cluster.
+    /// The peer was removed from the cluster.
     #[error("node {0} was removed from the cluster")]
     Removed(NodeId),
     /// The peer is not in the member table, although this node has applied the index of its
@@ -61,7 +61,7 @@ pub enum PeerRefusal {
     /// The key of its certificate is not the one that it was admitted with.
     #[error("node {0} shows another key than the one it was admitted with")]
     WrongKey(NodeId),
-    /// It joined with `--role spare`, which gives no access to the etcd API.
+    /// The peer joined with `--role spare`, which gives no access to the etcd API.
     #[error("node {0} joined with `--role spare`, which gives no access to the etcd API")]
     SpareOnly(NodeId),
 }

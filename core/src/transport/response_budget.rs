@@ -37,7 +37,8 @@ const NO_MEMORY: EtcdError = EtcdError::Timeout;
 
 /// A waiting response looks for overdue ones this often within one write deadline.
 const CHECKS_PER_DEADLINE: u32 = 4;
-/// A response gives up on an allowance after this many write deadlines. A full queue takes three at most.
+/// A response gives up on an allowance after this many write deadlines. A full queue takes three at
+/// most.
 const MAX_DEADLINES: u32 = 4;
 
 /// The budget for the responses of all connections.

@@ -19,11 +19,11 @@ async fn ask(served: &Served, head: &str, body: &[u8]) -> Box<dyn Stream> {
     stream
 }
 
-/// Sends a request and returns the status and the content of the answer.
+/// Sends a request and returns the status and the content of the response.
 async fn answer(served: &Served, head: &str, body: &[u8]) -> (u16, String) {
     let mut answer = Vec::new();
     let mut stream = ask(served, head, body).await;
-    // As above, the connection may end in a reset after the answer.
+    // As above, the connection may end in a reset after the response.
     let _ = stream.read_to_end(&mut answer).await;
     let answer = String::from_utf8(answer).unwrap();
     let (head, content) = answer.split_once("\r\n\r\n").unwrap();

@@ -1,4 +1,4 @@
-//! `RangeStream`: its pieces, merged, equal the answer of `Range`.
+//! `RangeStream`: its pieces, merged, equal the response of `Range`.
 
 use quorate::etcd_error::EtcdError;
 use quorate::proto::etcdserverpb::{CompactionRequest, RangeResponse};

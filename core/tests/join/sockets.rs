@@ -11,7 +11,7 @@ use quorate::join::identity_files::IdentityFiles;
 use quorate::join::inviter::{Leadership, Proposal};
 use quorate::join::joiner::{Found, JoinFailure, Wish};
 use quorate::join::service::{Host, JoinService, Known};
-use quorate::join::{Claim, JoinLine, Token, TokenId, signed_answer};
+use quorate::join::{Claim, JoinLine, Token, TokenId, signed_response};
 use quorate::membership::{Address, MemberView, SharedView, Signer};
 use quorate::node::access::{AccessControl, Services};
 use quorate::proto::join::join_client::JoinClient;
@@ -94,7 +94,7 @@ impl Host for Leader {
     ) -> Option<Admitted> {
         let authority = &self.founded.authority;
         let certificate = sign(authority, &subject, key).ok()?;
-        Some(signed_answer::sign(authority, certificate, view))
+        Some(signed_response::sign(authority, certificate, view))
     }
 
     async fn relay(&self, _request: RelayedSubmit) -> Option<SubmitReply> {

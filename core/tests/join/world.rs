@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use quorate::join::inviter::{self, Facts, Inviter, Leadership, Proposal};
 use quorate::join::joiner::{Attempt, Effect, Found, Input, Joiner, Wish};
-use quorate::join::{JoinLine, Token, TokenId, signed_answer};
+use quorate::join::{JoinLine, Token, TokenId, signed_response};
 use quorate::membership::{Address, MemberView, Signer};
 use quorate::proto::join::submit_reply::Outcome;
 use quorate::proto::join::{HelloReply, SubmitReply, SubmitRequest};
@@ -356,7 +356,7 @@ impl World {
                         .issue_node(&subject, key, Serial::from_secret([2; 16]), signed_at)
                         .unwrap();
                     let answer =
-                        signed_answer::sign(&self.authority, certificate.to_vec(), &self.view);
+                        signed_response::sign(&self.authority, certificate.to_vec(), &self.view);
                     return *inviter.unwrap().signed(Some(answer));
                 }
             };
@@ -415,7 +415,7 @@ impl World {
             None => writeln!(said, "  a answers {name}: nothing"),
         };
         let now = self.now - machine.clock_behind;
-        machine.inputs.push(Input::Answered { reply, now });
+        machine.inputs.push(Input::Responded { reply, now });
     }
 
     pub(crate) fn advance_time(&mut self, span: Duration) {

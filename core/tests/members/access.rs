@@ -26,7 +26,7 @@ fn plain_text_gets_nowhere_at_the_peers_port() {
     let mut answer = Vec::new();
     // A reset ends the connection as well as a close.
     let _ = stream.read_to_end(&mut answer);
-    // The answer is an alert at most, and never an HTTP/2 frame.
+    // The response is an alert at most, and never an HTTP/2 frame.
     assert!(answer.len() <= 7, "{answer:?}");
 }
 

@@ -263,7 +263,7 @@ pub(crate) fn refusal(world: &World, node: &str, client: &str) -> String {
 }
 
 /// Reads a key as etcdctl does on a Unix socket, with the path as `:authority`. Returns the type of
-/// the first frame of the answer.
+/// the first frame of the response.
 pub(crate) fn range_with_a_path_for_a_host(socket: &Path) -> u8 {
     let stream = UnixStream::connect(socket).unwrap();
     let timeout = Some(Duration::from_secs(30));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate::raft::log::segments::{Journal, Piggyback};
+use quorate::raft::log::segments::{Piggyback, SegmentLog};
 use quorate::raft::types::log_id;
 use quorate::runtime;
 use quorate::state::State;
@@ -19,7 +19,7 @@ pub(super) fn forget_commit_index(directory: &Path) {
     let record = Directory::new(runtime::disk(), directory.to_owned()).look(Beginning::Existing);
     let id = record.unwrap().unwrap().identity.node;
     let databases = Databases::new(directory, None);
-    let opened = Journal::open(runtime::disk(), &databases, OpenMode::MustExist, id);
+    let opened = SegmentLog::open(runtime::disk(), &databases, OpenMode::MustExist, id);
     let forgotten = Piggyback {
         committed: Some(log_id(0, 0)),
         ..Piggyback::default()

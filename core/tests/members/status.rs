@@ -1,4 +1,4 @@
-//! `quorate status` finds trouble and asks other machines as a user; the status page's access.
+//! `quorate status` finds problems and asks other machines as a user; the status page's access.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;

@@ -248,7 +248,7 @@ impl World {
                     self.health.note_receiver(*id);
                 }
                 None => {
-                    self.health.answered(*id, &self.policy, self.now);
+                    self.health.responded(*id, &self.policy, self.now);
                     self.health.note_spare(*id, 0);
                     self.health.said_of_log(*id, NO_LOG);
                 }

@@ -806,7 +806,7 @@ proptest! {
     #[test]
     fn lists_are_serializable_exactly_if_there_is_an_order(seed in any::<u64>(), changes in 0_usize..3) {
         let history = changed_history(seed, Workload::ListAppend, changes);
-        let Some(findings) = findings(&history) else { return Ok(()) };
+        let findings = findings(&history).ok_or(TestCaseError::reject("not a history"))?;
         let orders: [(IsolationLevel, Keeps<'_>); 3] = [
             (IsolationLevel::Serializable, &|_, _| false),
             (IsolationLevel::StrongSessionSerializable, &|first, second| history.before_in_process(first, second)),
@@ -822,7 +822,7 @@ proptest! {
     #[test]
     fn registers_with_an_order_always_pass(seed in any::<u64>(), changes in 0_usize..3) {
         let history = changed_history(seed, Workload::Register, changes);
-        let Some(findings) = findings(&history) else { return Ok(()) };
+        let findings = findings(&history).ok_or(TestCaseError::reject("not a history"))?;
         if findings.verdict(IsolationLevel::Serializable) == Verdict::Fail {
             prop_assert!(!has_order(&history, &|_, _| false), "{findings:?} {history:#?}");
         }
@@ -837,7 +837,7 @@ proptest! {
     fn every_edge_of_a_cycle_has_a_true_reason(seed in any::<u64>(), changes in 0_usize..3, lists in any::<bool>()) {
         let workload = if lists { Workload::ListAppend } else { Workload::Register };
         let history = changed_history(seed, workload, changes);
-        let Some(findings) = findings(&history) else { return Ok(()) };
+        let findings = findings(&history).ok_or(TestCaseError::reject("not a history"))?;
         prop_assert_eq!(edge_with_wrong_reason(&history, &findings), None, "{:?} {:#?}", findings, history);
     }
 
@@ -846,7 +846,7 @@ proptest! {
     fn every_level_agrees_with_all_cycles(seed in any::<u64>(), changes in 0_usize..3, lists in any::<bool>()) {
         let workload = if lists { Workload::ListAppend } else { Workload::Register };
         let history = changed_history(seed, workload, changes);
-        let Some(findings) = findings(&history) else { return Ok(()) };
+        let findings = findings(&history).ok_or(TestCaseError::reject("not a history"))?;
         for level in IsolationLevel::ALL {
             let expected = pairs_verdict(&history, level);
             prop_assert_eq!(expected, findings.verdict(level), "{}: {:?} {:#?}", level, findings, history);

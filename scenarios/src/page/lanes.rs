@@ -125,7 +125,7 @@ impl Known {
         }
     }
 
-    /// Begins an impairment and answers its place.
+    /// Begins an impairment and returns its place.
     fn suffers(&mut self, from: u64, of: Component, what: &str) -> usize {
         self.node.impairments.push(Impairment {
             from,

@@ -143,7 +143,7 @@ pub struct Times {
     #[serde(with = "time")]
     pub faults: Duration,
     /// How long clients go on after the faults, at least.
-    #[serde(with = "time", alias = "calm")]
+    #[serde(with = "time")]
     pub healed: Duration,
     /// How much longer than that the cluster may take to converge.
     #[serde(with = "time")]

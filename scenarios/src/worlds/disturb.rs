@@ -189,7 +189,7 @@ impl<E: Engine> ClusterUnderTest for Cluster<'_, E> {
 
     fn lacks(&mut self, count: &str, least: u64) -> bool {
         let world = Cluster::world(self);
-        let (fired, told) = (world.fired(), world.witness().told());
+        let (fired, told) = (world.fired(), world.observer().told());
         fired.get(count).or(told.get(count)).copied().unwrap_or(0) < least
     }
 }

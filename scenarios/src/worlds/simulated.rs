@@ -20,7 +20,7 @@ use quorate_sim::engine::Engine;
 use quorate_sim::faults::Kind;
 use quorate_sim::host::HostId;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
-use quorate_sim::world::{Answer, SimulatedTime, SimulatedWorld, World, simulate};
+use quorate_sim::world::{Pending, SimulatedTime, SimulatedWorld, World, simulate};
 
 use crate::clients::etcd::{Endpoint, Limits, Target, Traffic};
 use crate::clients::heal::Heal;
@@ -128,7 +128,7 @@ fn start_clients<E: Engine>(
     setup: &Setup<'_>,
     limits: Limits,
     heal: Heal,
-) -> Answer<Result<History, String>> {
+) -> Pending<Result<History, String>> {
     let (options, faults) = (&setup.options, setup.kinds());
     // Clients also call the machines in reserve, which respond once they have joined. A worker
     // serves no clients.
@@ -175,14 +175,14 @@ fn observe<E: Engine>(cluster: &mut Cluster<'_, E>, evidence: &mut Evidence) {
     let owned = |(name, times): (&str, u64)| (name.to_owned(), times);
     let world = cluster.world();
     evidence.fired.extend(world.fired().into_iter().map(owned));
-    evidence.told = world.witness().told().into_iter().map(owned).collect();
+    evidence.told = world.observer().told().into_iter().map(owned).collect();
     let sql = evidence.sql.iter().flat_map(sql::Record::counts);
     evidence.told.extend(sql);
 }
 
 /// The members that vote in the newest applied configuration.
 fn voters<E: Engine>(world: &SimulatedWorld<E>) -> BTreeSet<u64> {
-    let newest = world.witness().configuration().into_iter();
+    let newest = world.observer().configuration().into_iter();
     newest.flat_map(|newest| newest.voters).flatten().collect()
 }
 

@@ -12,8 +12,6 @@ use std::process::Command;
 
 use quorate_reports::{RunReport, Verdict, json};
 use quorate_scenarios::scenario::catalog;
-use quorate_scenarios::worlds::processes::Program;
-use quorate_scenarios::worlds::processes::sandbox::Sandbox;
 use quorate_scenarios::{EngineName, Scenario, Setup};
 use quorate_sim::faults::Kind;
 use quorate_sim::seed::Seed;

@@ -222,7 +222,7 @@ impl Bench {
     }
 }
 
-/// Runs `body`, and answers its cost and its answer.
+/// Runs `body`, and answers its cost and its response.
 fn spent<E: Engine, T>(
     cost: &RecordCost,
     cluster: &mut Cluster<'_, E>,
@@ -270,7 +270,7 @@ fn writes<E: Engine>(cluster: &mut Cluster<'_, E>, mut plan: Option<Schedule>) -
 }
 
 /// Lets clients write under faults for half a simulated minute. Each writes again as soon as it has
-/// its answer.
+/// its response.
 fn puts_of_clients<E: Engine>(cluster: &mut Cluster<'_, E>, mut plan: Schedule) -> u32 {
     let (nodes, world) = (cluster.world().hosts(), cluster.world());
     world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
@@ -328,7 +328,7 @@ fn hour<E: Engine>() {
         let cpu = cpu_seconds() - cpu;
         #[expect(
             clippy::disallowed_methods,
-            reason = "an answer of the system in the form of a file"
+            reason = "a response of the system in the form of a file"
         )]
         let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells");
         let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -206,7 +206,7 @@ pub(crate) struct ProcessTask {
     process: Arc<Process>,
     number: u64,
     future: Arc<SharedFuture>,
-    answer: Option<oneshot::Sender<Result<(), TaskEnd>>>,
+    result: Option<oneshot::Sender<Result<(), TaskEnd>>>,
     abort: Arc<Abort>,
     time: EngineTime,
     /// The wait for a slow processor.
@@ -215,7 +215,7 @@ pub(crate) struct ProcessTask {
 
 /// The handle on a task: its result, and a way to abort it.
 pub(crate) struct TaskControl {
-    pub(crate) answer: oneshot::Receiver<Result<(), TaskEnd>>,
+    pub(crate) result: oneshot::Receiver<Result<(), TaskEnd>>,
     pub(crate) abort: Arc<Abort>,
 }
 
@@ -225,7 +225,7 @@ impl ProcessTask {
         future: MachineTask,
         time: EngineTime,
     ) -> (Self, TaskControl) {
-        let (sender, answer) = oneshot::channel();
+        let (sender, result) = oneshot::channel();
         let abort = Arc::new(Abort::default());
         let number = process.machine.next_task();
         let shared = Arc::new(SharedFuture(Mutex::new(Some(future))));
@@ -234,7 +234,7 @@ impl ProcessTask {
         process.machine.note_tasks(futures.len());
         drop(futures);
         let control = TaskControl {
-            answer,
+            result,
             abort: Arc::clone(&abort),
         };
         (
@@ -242,7 +242,7 @@ impl ProcessTask {
                 process,
                 number,
                 future: shared,
-                answer: Some(sender),
+                result: Some(sender),
                 abort,
                 time,
                 late: None,
@@ -267,9 +267,9 @@ impl ProcessTask {
 
     fn end(&mut self, outcome: Result<(), TaskEnd>) {
         self.drop_future();
-        if let Some(answer) = self.answer.take() {
+        if let Some(result) = self.result.take() {
             // The maker may have dropped its end.
-            let _ = answer.send(outcome);
+            let _ = result.send(outcome);
         }
     }
 

@@ -77,7 +77,7 @@ impl<E: Engine> Runtime for SimulatedRuntime<E> {
             E::spawn(task);
         }
         Box::new(SimulatedTask {
-            answer: control.answer,
+            result: control.result,
             abort: control.abort,
         })
     }
@@ -240,7 +240,7 @@ impl<E: Engine> Future for SimulatedSleep<E> {
 
 /// A handle on a simulated task.
 struct SimulatedTask {
-    answer: oneshot::Receiver<Result<(), TaskEnd>>,
+    result: oneshot::Receiver<Result<(), TaskEnd>>,
     abort: Arc<Abort>,
 }
 
@@ -249,9 +249,9 @@ impl Future for SimulatedTask {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A task without a result was dropped with its machine.
-        Pin::new(&mut self.answer)
+        Pin::new(&mut self.result)
             .poll(context)
-            .map(|answer| answer.unwrap_or(Err(TaskEnd::Aborted)))
+            .map(|result| result.unwrap_or(Err(TaskEnd::Aborted)))
     }
 }
 

@@ -107,9 +107,9 @@ impl<E: Engine> Cluster<'_, E> {
                 let _ = self.world.wipe(host);
             }
         }
-        let witness = self.world.witness();
-        witness.begin_history(match disaster {
-            Disaster::LostQuorum => witness.highest_applied(),
+        let observer = self.world.observer();
+        observer.begin_history(match disaster {
+            Disaster::LostQuorum => observer.highest_applied(),
             Disaster::LostCluster => 0,
         });
         {

@@ -25,7 +25,7 @@ use crate::intruders::{INTRUDERS, Ports, Standing, Visit, bother, join_to_lie, l
 use crate::seed::Seed;
 use crate::sync::guard;
 use crate::trace::Place;
-use crate::world::{Answer, Outcome, SimulatedTime as _, World as _};
+use crate::world::{Outcome, Pending, SimulatedTime as _, World as _};
 
 /// An intruder stays at least this long, because a liar has to join before it can lie.
 const SHORTEST: Duration = Duration::from_secs(1);
@@ -215,7 +215,7 @@ impl<E: Engine> Cluster<'_, E> {
         config.name = name;
 
         let visit = self.visit(lasts);
-        let known = Answer::<NodeId>::awaited();
+        let known = Pending::<NodeId>::awaited();
         let (joined, seed) = (known.clone(), liar.seed);
         let members: Vec<NodeId> = view.members.keys().copied().collect();
         let _not_awaited = self.world.spawn(INTRUDERS, async move {
@@ -250,7 +250,7 @@ impl<E: Engine> Cluster<'_, E> {
 }
 
 /// Waits for the response of a task on another machine while a visit lasts.
-async fn awaited<E: Engine, T>(visit: &Visit<E>, response: &Answer<T>) -> Option<T> {
+async fn awaited<E: Engine, T>(visit: &Visit<E>, response: &Pending<T>) -> Option<T> {
     let deadline = E::elapsed() + TIMEOUT;
     while !visit.is_over() && E::elapsed() < deadline {
         if let Some(value) = response.take() {

@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::faults::{Fault, LinkFault};
 use crate::host::HostId;
 use crate::progress::Conditions;
-use crate::world::{Answer, SimulatedTime as _};
+use crate::world::{Pending, SimulatedTime as _};
 
 /// After so many of its longest election timeouts a node names no leader. The node waits for five.
 const TIMEOUTS: u32 = 9;
@@ -35,7 +35,7 @@ struct Alone {
     /// The longest election timeout that the node has had meanwhile.
     timeout: Duration,
     /// When the node was last asked whether it names a leader.
-    asked: Option<(Duration, Answer<bool>)>,
+    asked: Option<(Duration, Pending<bool>)>,
 }
 
 impl Isolation {
@@ -78,9 +78,9 @@ impl<E: Engine> Cluster<'_, E> {
             });
             alone.timeout = alone.timeout.max(node.replica().timing().election().1);
             let is_due = now - alone.since >= alone.timeout * TIMEOUTS;
-            if let Some((at, answer)) = alone.asked.take()
+            if let Some((at, result)) = alone.asked.take()
                 && is_due
-                && answer.take() == Some(true)
+                && result.take() == Some(true)
             {
                 self.isolation
                     .violation

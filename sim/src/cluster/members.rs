@@ -16,7 +16,7 @@ use crate::host::HostId;
 use crate::liveness::{NodeStatus, NotYet, Presence};
 use crate::sync::guard;
 use crate::trace::Place;
-use crate::world::{Answer, Outcome, SimulatedTime, World};
+use crate::world::{Outcome, Pending, SimulatedTime, World};
 
 /// A member may leave only if more than this many members have no change pending. This many usually
 /// vote.
@@ -42,7 +42,7 @@ pub(super) struct MemberRequest {
     pub(super) host: HostId,
     pub(super) what: Goal,
     /// The request to a node that has no response yet.
-    asked: Option<Answer<bool>>,
+    asked: Option<Pending<bool>>,
     /// When the request is repeated.
     again: Duration,
 }
@@ -117,7 +117,7 @@ impl<E: Engine> Cluster<'_, E> {
     fn can_spare(&self, member: u64) -> bool {
         let dead = self.changes.iter().filter_map(MemberRequest::dead);
         let lost = dead.chain(self.damaged.iter().copied()).chain([member]);
-        self.world.witness().survives(&lost.collect())
+        self.world.observer().survives(&lost.collect())
     }
 
     /// Replaces a node, as the error message of a node that refuses to start advises. The member is
@@ -138,7 +138,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// spare, because it has never opened a log.
     pub(super) fn member(&self, host: HostId) -> Option<u64> {
         let running = self.running_member(host);
-        running.or_else(|| self.world.witness().member(host))
+        running.or_else(|| self.world.observer().member(host))
     }
 
     /// The member whose node is up on a machine.
@@ -351,7 +351,7 @@ impl<E: Engine> Cluster<'_, E> {
                 self.finish(&request);
                 continue;
             }
-            let responded = request.asked.as_ref().and_then(Answer::take);
+            let responded = request.asked.as_ref().and_then(Pending::take);
             if responded.is_some() {
                 request.asked = None;
             }
@@ -407,7 +407,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Asks a node for a change. A leaving member is asked itself. For any other change a member
     /// that stays is asked.
-    fn ask(&mut self, request: &MemberRequest) -> Option<Answer<bool>> {
+    fn ask(&mut self, request: &MemberRequest) -> Option<Pending<bool>> {
         let going = |host: &HostId| self.changes.iter().any(|other| other.host == *host);
         // A spare may change nothing.
         let holds_log = |host: &HostId| self.inner(*host).is_some_and(|inner| inner.holds_log());

@@ -332,9 +332,9 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let deadline = self.world.now() + bound;
         loop {
             let step = self.tend(deadline);
-            let answer = self.world.until(step, |_| condition());
-            if answer.is_some() || self.world.now() >= deadline {
-                return answer;
+            let result = self.world.until(step, |_| condition());
+            if result.is_some() || self.world.now() >= deadline {
+                return result;
             }
         }
     }

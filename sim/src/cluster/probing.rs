@@ -20,7 +20,7 @@ use crate::faults::Fault;
 use crate::host::HostId;
 use crate::progress::{Conditions, Hosts, Progress, Stall, Voters};
 use crate::sync::guard;
-use crate::world::{Answer, SimulatedTime, World};
+use crate::world::{Pending, SimulatedTime, World};
 
 /// The key that a probe deletes and reads. Nobody writes it, so a probe changes no revision.
 const KEY: &str = "\0probe";
@@ -32,7 +32,7 @@ const LONGEST_SERVED: Duration = Duration::from_millis(900);
 pub(super) struct Probing {
     progress: Progress,
     /// Each probe with its node and its deadline.
-    in_flight: Vec<(HostId, Duration, Answer<bool>)>,
+    in_flight: Vec<(HostId, Duration, Pending<bool>)>,
     /// How often each process had started at the last look.
     starts: BTreeMap<HostId, u64>,
     stall: Option<Stall>,
@@ -102,7 +102,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// The newest applied sets of voters, and newer ones that a node has only appended.
     fn voter_sets(&self) -> Vec<Voters> {
-        let Some(applied) = self.world.witness().configuration() else {
+        let Some(applied) = self.world.observer().configuration() else {
             return Vec::new();
         };
         let mut sets = BTreeSet::from_iter(applied.voters);
@@ -146,12 +146,12 @@ impl<E: Engine> Cluster<'_, E> {
             return;
         };
         let now = self.world.now();
-        probing.in_flight.retain(|(host, deadline, answer)| {
-            let answer = answer.take();
-            if answer == Some(true) {
+        probing.in_flight.retain(|(host, deadline, result)| {
+            let result = result.take();
+            if result == Some(true) {
                 probing.progress.served(now, *host);
             }
-            answer.is_none() && now < *deadline
+            result.is_none() && now < *deadline
         });
         let mut conditions = self.conditions();
         // A machine may have lost its power and got it back since the last look.
@@ -168,8 +168,8 @@ impl<E: Engine> Cluster<'_, E> {
                     let (node, sql) = (node.unwrap_or_default(), self.sql.probe(host, bound));
                     let keys = repeat(move || write_and_read(host, Weak::clone(&node), bound));
                     let both = async { join(keys, repeat(sql)).await == (true, true) };
-                    let answer = self.world.spawn(host, both);
-                    probing.in_flight.push((host, now + bound, answer));
+                    let result = self.world.spawn(host, both);
+                    probing.in_flight.push((host, now + bound, result));
                 }
             }
             Err(stall) => probing.stall = Some(stall),

@@ -16,7 +16,7 @@ use crate::host::HostId;
 use crate::intruders::{INTRUDERS, try_stolen_key};
 use crate::liveness::NotYet;
 use crate::trace::Place;
-use crate::world::{Answer, Outcome, SimulatedTime as _, World as _};
+use crate::world::{Outcome, Pending, SimulatedTime as _, World as _};
 
 /// The time for clients. Simulated clients have no certificates.
 const GRACE_MS: u64 = 500;
@@ -32,7 +32,7 @@ pub(super) struct RotationRequest {
     /// The generation of the CAs that have to go.
     generation: u64,
     /// A copy of their keys, from the disk of that node.
-    stolen: Answer<Option<Authority>>,
+    stolen: Pending<Option<Authority>>,
     /// When the request is repeated.
     again: Duration,
 }

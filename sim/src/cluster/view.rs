@@ -206,7 +206,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     fn converged_now(&mut self) -> Result<(), NotYet> {
         self.changes_done()?;
-        let wanted = self.world.witness().highest_applied();
+        let wanted = self.world.observer().highest_applied();
         converged(&self.status(), wanted)?;
         self.kubernetes_converged()?;
         for NodeStatus {
@@ -225,7 +225,7 @@ impl<E: Engine> Cluster<'_, E> {
             };
             fresh.map_err(|failure| NotYet::WriteFails(format!("through {host}: {failure:?}")))?;
         }
-        let wanted = self.world.witness().highest_applied();
+        let wanted = self.world.observer().highest_applied();
         let level = |world: &Self| converged(&world.status(), wanted).is_ok().then_some(());
         for _ in 0..20 {
             if level(self).is_some() {
@@ -240,7 +240,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.memory_agrees()?;
         // The digests took time, in which a change of the members may have begun.
         converged(&self.status(), wanted)?;
-        if self.world.witness().is_joint() {
+        if self.world.observer().is_joint() {
             return Err(NotYet::Joint(FIRST));
         }
         Ok(())
@@ -254,7 +254,7 @@ impl<E: Engine> Cluster<'_, E> {
         // percent.
         let had_fast_clock = fired.contains_key("clock-jump")
             || fired.contains_key("clock-drift") && self.options.drift() > 3_000;
-        let mut findings = self.world.witness().findings();
+        let mut findings = self.world.observer().findings();
         findings.retain(|finding| {
             !(had_fast_clock && matches!(finding.violation, Violation::LeaseEarly { .. }))
         });

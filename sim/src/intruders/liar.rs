@@ -48,13 +48,13 @@ const JOINS_WITHIN: Duration = Duration::from_secs(20);
 /// A liar's standing in the cluster, which decides the calls that other nodes should allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Its certificate is no member's.
+    /// The liar's certificate is no member's.
     NoMember,
-    /// It joined with `--role spare`.
+    /// The liar joined with `--role spare`.
     SpareOnly,
-    /// It is a spare, which forwards the requests of its clients.
+    /// The liar is a spare, which forwards the requests of its clients.
     Spare,
-    /// It votes. Raft does not survive such a liar.
+    /// The liar votes. Raft does not survive such a liar.
     Voter,
 }
 

@@ -1,9 +1,9 @@
 //! Properties that must hold at every moment of a run. Each event is checked as it happens.
 //!
 //! Nodes report their actions as [`Event`]s: what became durable, what was applied, who leads. A
-//! [`Witness`] hands each event to all invariants. A violation is kept with its time and the run
-//! goes on, so that the report also shows what followed from it. Invariants need no cluster. Each
-//! is tested with a few events in which it is broken.
+//! [`InvariantObserver`] hands each event to all invariants. A violation is kept with its time and
+//! the run goes on, so that the report also shows what followed from it. Invariants need no
+//! cluster. Each is tested with a few events in which it is broken.
 //!
 //! | property | source | file |
 //! |---|---|---|
@@ -165,9 +165,9 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Hands the events of all nodes to the invariants. All clones are the same witness.
+/// Hands the events of all nodes to the invariants. All clones are the same observer.
 #[derive(Clone)]
-pub struct Witness {
+pub struct InvariantObserver {
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -180,8 +180,8 @@ struct Inner {
     inherited: u64,
 }
 
-impl Witness {
-    /// A witness with all invariants.
+impl InvariantObserver {
+    /// An observer with all invariants.
     #[must_use]
     pub fn new() -> Self {
         let inner = Inner {
@@ -303,7 +303,7 @@ impl Witness {
     }
 }
 
-impl Default for Witness {
+impl Default for InvariantObserver {
     fn default() -> Self {
         Self::new()
     }
@@ -404,12 +404,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn witness_keeps_what_is_broken_with_its_time_and_counts_what_it_is_told() {
-        let witness = Witness::new();
+    fn observer_keeps_what_is_broken_with_its_time_and_counts_what_it_is_told() {
+        let observer = InvariantObserver::new();
         let host = HostId::new(1);
         let time = Duration::from_secs(3);
-        witness.see(time, host, &flushed((1, 5)));
-        witness.see(
+        observer.see(time, host, &flushed((1, 5)));
+        observer.see(
             time,
             host,
             &Event::Applied {
@@ -417,8 +417,8 @@ mod tests {
                 revision: 4,
             },
         );
-        assert_eq!(witness.findings(), []);
-        witness.see(
+        assert_eq!(observer.findings(), []);
+        observer.see(
             time,
             host,
             &Event::Applied {
@@ -426,7 +426,7 @@ mod tests {
                 revision: 4,
             },
         );
-        let findings = witness.findings();
+        let findings = observer.findings();
         assert_eq!(
             findings.len(),
             1,
@@ -439,8 +439,8 @@ mod tests {
             "{}",
             findings[0]
         );
-        assert_eq!(witness.told()["applied"], 2);
-        assert_eq!(witness.highest_applied(), 5);
+        assert_eq!(observer.told()["applied"], 2);
+        assert_eq!(observer.highest_applied(), 5);
     }
 
     #[test]

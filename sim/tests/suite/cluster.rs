@@ -200,7 +200,7 @@ fn early_lease_expiry_is_found<E: Engine>() {
             );
             assert!(is_gone, "{revoked:?}");
             cluster.advance(secs(1));
-            cluster.world().witness().findings()
+            cluster.world().observer().findings()
         })
     };
     let early = ends_after(secs(5));
@@ -355,7 +355,7 @@ fn crash_after_a_snapshot_on_a_stalled_disk<E: Engine>(pause: Duration) {
             cluster.advance(pause);
         }
         cluster.advance(secs(2));
-        assert!(cluster.world().witness().told().contains_key("log-purged"));
+        assert!(cluster.world().observer().told().contains_key("log-purged"));
         let _ = cluster.node(stalled).crash().start();
         let converged = cluster.converge(secs(60));
         converged.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));

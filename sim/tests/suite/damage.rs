@@ -111,7 +111,7 @@ fn older_image_is_refused_until_an_operator_wipes_it<E: Engine>() {
         write(cluster, leader, "meanwhile");
         assert_replaced(cluster, leader);
         assert_eq!(cluster.world().fired()["disk-stale-image"], 1);
-        assert!(cluster.world().witness().told()["memory compared and found older"] > 0);
+        assert!(cluster.world().observer().told()["memory compared and found older"] > 0);
     });
 }
 
@@ -359,7 +359,7 @@ fn assert_spare_s_image_is_refused<E: Engine>(
     assert!(has_received, "{}", cluster.describe());
     cluster.world().put_back(HostId::new(number), image);
     cluster.advance(Duration::from_secs(5));
-    let told = cluster.world().witness().told();
+    let told = cluster.world().observer().told();
     assert!(told.contains_key(path), "{told:?}");
     let _ = cluster.node(number).crash().start();
     cluster.advance(Duration::from_secs(5));

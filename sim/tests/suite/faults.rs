@@ -92,7 +92,7 @@ fn follower_whose_disk_failed_receives_the_snapshot_later<E: Engine>() {
         disk.set_faults(DiskFaults::none());
         cluster.converge(secs(30)).expect("its disk is well again");
         cluster.assert_sound();
-        assert!(cluster.world().witness().told()["installed"] > 0);
+        assert!(cluster.world().observer().told()["installed"] > 0);
     });
 }
 
@@ -122,7 +122,7 @@ fn follower_whose_commit_failed_receives_the_snapshot_later<E: Engine>() {
         cluster.advance(secs(20));
         cluster.converge(secs(30)).expect("its disk is well again");
         cluster.assert_sound();
-        let told = cluster.world().witness().told();
+        let told = cluster.world().observer().told();
         assert!(told.contains_key("raft started again"), "{told:?}");
     });
 }
@@ -307,7 +307,7 @@ fn leader_with_a_full_disk_transfers_leadership<E: Engine>() {
         assert_eq!(cluster.get(full, "key").as_deref(), Some("meanwhile"));
         cluster.put(full, "key", "after").expect("acknowledged");
         cluster.assert_sound();
-        let told = cluster.world().witness().told();
+        let told = cluster.world().observer().told();
         for path in [
             "writes refused by a full disk",
             "leadership transferred",

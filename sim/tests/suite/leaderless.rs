@@ -23,7 +23,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
-use quorate_sim::world::Answer;
+use quorate_sim::world::Pending;
 use tonic::codegen::{Body as _, Service as _, http};
 use tonic::{Code, Request, Status, Streaming};
 
@@ -102,7 +102,7 @@ fn start<E: Engine>(
     cluster: &mut Cluster<'_, E>,
     number: u16,
     what: Call,
-) -> Answer<Result<(), Status>> {
+) -> Pending<Result<(), Status>> {
     let host = HostId::new(number);
     cluster.world().spawn(host, call(what, host))
 }
@@ -221,7 +221,7 @@ fn failover_ends_no_call_and_refuses_none<E: Engine>() {
             }
             cluster.advance(secs(3));
             assert!(cluster.leader().is_some_and(|next| next != leader));
-            let ended: Vec<_> = watches.iter().filter_map(Answer::take).collect();
+            let ended: Vec<_> = watches.iter().filter_map(Pending::take).collect();
             assert!(ended.is_empty(), "{seed}: {ended:?}");
         });
     }

@@ -35,10 +35,10 @@ mod determinism;
 mod failed_sync;
 mod faults;
 mod intruders;
-mod journal;
 mod kubernetes;
 mod leaderless;
 mod leases;
+mod log;
 mod members;
 mod timing;
 mod upgrade;
@@ -63,7 +63,7 @@ fn swarm<E: Engine>(seed: Seed, keep: Keep, meanwhile: fn()) -> Recording {
         println!(
             "acknowledged={acknowledged} fired={:?} told={:?}",
             cluster.world().fired(),
-            cluster.world().witness().told()
+            cluster.world().observer().told()
         );
         cluster.assert_sound();
         if let Err(reason) = healed {

@@ -91,7 +91,7 @@ fn fast_clock_makes_no_token_that_lasts_longer<E: Engine>() {
         let first = cluster.invite(1).expect("all clocks agree");
         let fast = cluster.world().machine(HostId::new(2));
         fast.clock().bump_wall(40 * MINUTE_MS);
-        // The answers of the others are used for a while.
+        // The responses of the others are used for a while.
         cluster.advance(secs(20));
         let second = cluster.invite(2).expect("less than an hour does no harm");
         let later = second.millis() - first.millis();
@@ -244,7 +244,7 @@ fn failed_read_of_the_member_table_is_repeated<E: Engine>() {
         let back = cluster.converge(secs(60));
         back.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));
         cluster.assert_sound();
-        let told = cluster.world().witness().told();
+        let told = cluster.world().observer().told();
         assert!(!told.contains_key("raft started again"), "{told:?}");
     });
 }
@@ -279,7 +279,7 @@ fn next_leader_finishes_a_joint_configuration<E: Engine>() {
         cluster.heal();
         cluster.converge(secs(60)).expect("it goes on");
         cluster.assert_sound();
-        let told = cluster.world().witness().told();
+        let told = cluster.world().observer().told();
         assert!(
             told.contains_key("joint configuration finished"),
             "{told:?}"

@@ -112,7 +112,7 @@ impl Visitor<'_> for FieldName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Set {
     Yes,
-    /// It is `null`, or an unknown value of an enum.
+    /// The value is `null`, or an unknown value of an enum.
     No,
 }
 

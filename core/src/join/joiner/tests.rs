@@ -49,7 +49,7 @@ fn join(signer: &Authority, view: &MemberView, relay: impl FnOnce(&mut Admitted)
         wall_ms: NOW.millis(),
         ..HelloReply::default()
     };
-    let mut admitted = signed_answer::sign(signer, certificate.to_vec(), view);
+    let mut admitted = signed_response::sign(signer, certificate.to_vec(), view);
     relay(&mut admitted);
     let reply = SubmitReply {
         outcome: Some(Outcome::Admitted(admitted)),
@@ -66,7 +66,7 @@ fn join(signer: &Authority, view: &MemberView, relay: impl FnOnce(&mut Admitted)
     for input in before {
         assert!(!joiner.step(input).is_empty());
     }
-    joiner.step(Input::Answered { reply, now: NOW })
+    joiner.step(Input::Responded { reply, now: NOW })
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_relay_can_name_no_other_ca_and_no_index_of_its_own() {
     assert_eq!(membership.view.index, LogIndex(50));
     let effects = join(&forged, &view, |_| ());
     assert!(
-        matches!(effects[..], [Effect::Fail(JoinFailure::BadAnswer(_))]),
+        matches!(effects[..], [Effect::Fail(JoinFailure::BadResponse(_))]),
         "{effects:?}"
     );
 }
@@ -94,12 +94,12 @@ fn a_relay_cannot_change_the_members() {
     let view = MemberView::empty(CLUSTER, Epoch(1), vec![genuine.certificate().clone()]);
     let mut other = view.clone();
     other.leader = Some(NodeId(666));
-    let earlier = signed_answer::sign(&genuine, b"another node's".to_vec(), &other);
+    let earlier = signed_response::sign(&genuine, b"another node's".to_vec(), &other);
     let changes: [&dyn Fn(&mut Admitted); 4] = [
         &|response| response.view = earlier.view.clone(),
         &|response| response.signature.clear(),
         &|response| {
-            *response = signed_answer::sign(&authority(2), response.certificate.to_vec(), &other);
+            *response = signed_response::sign(&authority(2), response.certificate.to_vec(), &other);
         },
         &|response| {
             response.view = earlier.view.clone();
@@ -108,7 +108,7 @@ fn a_relay_cannot_change_the_members() {
     ];
     for change in changes {
         let effects = join(&genuine, &view, change);
-        let [Effect::Fail(JoinFailure::BadAnswer(reason))] = effects[..] else {
+        let [Effect::Fail(JoinFailure::BadResponse(reason))] = effects[..] else {
             panic!("{effects:?}");
         };
         assert!(reason.contains("view is not signed"), "{reason}");

@@ -239,7 +239,7 @@ impl<'a> Planner<'a> {
                 );
             }
             Step::TransferLeadership { to, .. } => {
-                assert_eq!(role(*to), Some(Role::Voter), "only a voter leads")
+                assert_eq!(role(*to), Some(Role::Voter), "only a voter leads");
             }
             Step::HandOverSigner { to } => assert!(
                 role(*to).is_some_and(Role::holds_data),

@@ -18,7 +18,7 @@ pub struct ReceivedStatus {
 pub struct AwaitedMembers {
     /// All of these members.
     pub waits_for: Vec<String>,
-    /// Those that are lost.
+    /// The lost members among them.
     pub absent: Vec<String>,
 }
 

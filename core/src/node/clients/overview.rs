@@ -126,15 +126,15 @@ impl Overview {
         both
     }
 
-    /// The state of Kubernetes. Of each trouble only member and program are kept, because the rest
+    /// The state of Kubernetes. Of each problem only member and program are kept, because the rest
     /// may quote the program's log.
     async fn kubernetes(&self) -> Option<Value> {
         let json = self.board.kubernetes.get()?().await?;
         let mut state: Value = serde_json::from_str(&json).ok()?;
         state.as_object_mut()?.remove("keys_exposed");
-        for trouble in state.get_mut("troubles")?.as_array_mut()? {
-            let parts: Vec<&str> = trouble.as_str()?.split(": ").take(2).collect();
-            *trouble = parts.join(": ").into();
+        for problem in state.get_mut("troubles")?.as_array_mut()? {
+            let parts: Vec<&str> = problem.as_str()?.split(": ").take(2).collect();
+            *problem = parts.join(": ").into();
         }
         Some(state)
     }

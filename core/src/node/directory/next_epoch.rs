@@ -17,7 +17,7 @@ const EPOCH_SPREAD: u64 = 1 << 20;
 pub(crate) struct Successor {
     pub(crate) node: NodeId,
     pub(crate) key: PrivateKey,
-    /// Its new row of the member table, if it has a new id.
+    /// The survivor's new row of the member table, if it has a new id.
     pub(crate) admitted: Option<Member>,
 }
 

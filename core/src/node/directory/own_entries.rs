@@ -9,7 +9,7 @@ use crate::node::error::NodeError;
 use crate::proto::store::command::Body;
 use crate::proto::store::{self, Caller, Command};
 use crate::raft::convert;
-use crate::raft::log::segments::{Journal, Piggyback, Step};
+use crate::raft::log::segments::{Piggyback, SegmentLog, Step};
 use crate::raft::types::{self, Entry, Payload, Vote};
 use crate::runtime;
 use crate::state::{Durability, ROOT, Response, State, command};
@@ -76,10 +76,10 @@ pub(super) fn write(
 }
 
 fn write_log(databases: &Databases, me: NodeId, steps: &[Step]) -> Result<(), NodeError> {
-    let (mut journal, _) =
-        Journal::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
-    journal.write(steps, &Piggyback::default())?;
+    let (mut segment_log, _) =
+        SegmentLog::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
+    segment_log.write(steps, &Piggyback::default())?;
     // Damage in the last batch would pass as a torn write, and no peer knows these entries.
-    journal.write(&[], &Piggyback::default())?;
+    segment_log.write(&[], &Piggyback::default())?;
     Ok(())
 }

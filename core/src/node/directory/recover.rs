@@ -31,7 +31,7 @@ use super::survivor::other_members;
 pub use super::survivor::{Extent, Heard, OtherMember, Survivor, judge};
 use crate::ids::{Epoch, Identity, LogIndex, NodeId, Revision};
 use crate::join::clock_skew::{check_clock, compare_clock};
-use crate::join::driver::is_answered;
+use crate::join::driver::responds;
 use crate::join::identity_files::{IdentityFiles, IdentityParts};
 use crate::join::joiner::Membership;
 use crate::join::line::KubernetesHint;
@@ -119,23 +119,23 @@ pub enum RecoverError {
     Nameless(String),
     /// There is a quorum after all, with this node or without it.
     #[error(
-        "{answering} other voters answer, and with this node that is a quorum of {voters}: start it instead, nothing is lost"
+        "{responding} other voters answer, and with this node that is a quorum of {voters}: start it instead, nothing is lost"
     )]
     Alive {
         /// Other voters that answer.
-        answering: usize,
+        responding: usize,
         /// All voters.
         voters: usize,
     },
     /// The node cannot be started again, and its cluster may work without it.
     #[error(
-        "this node has lost its key, its certificate or its log, its disk was put back to an older state, or its log contradicts the leader's. So it cannot return to its cluster, and {answering} other voters answer. \
+        "this node has lost its key, its certificate or its log, its disk was put back to an older state, or its log contradicts the leader's. So it cannot return to its cluster, and {responding} other voters answer. \
          If `quorate status` there shows a leader, move this directory aside and join this machine anew. If it shows none, stop \
          them, and run `quorate recover` on every survivor, this one included: it finds the newest copy"
     )]
     CannotReturn {
         /// Other voters that answer.
-        answering: usize,
+        responding: usize,
     },
     /// Entries between state and log are lost.
     #[error(
@@ -321,7 +321,7 @@ impl StoppedNode {
         let me = self.survivor.record.identity.node;
         let others = self.view.members.iter().filter(|(node, _)| **node != me);
         let asked = others.map(|(node, row)| async move {
-            let runs = is_answered(&self.view, &row.peer_addresses).await;
+            let runs = responds(&self.view, &row.peer_addresses).await;
             runs.then_some(Heard {
                 node: *node,
                 extent: None,

@@ -35,7 +35,7 @@ const LOST_LEASE_SECONDS: i64 = 60;
 /// A new cluster.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// Its only node.
+    /// The cluster's only node.
     pub identity: Identity,
     /// The revision at which it begins.
     pub revision: Revision,
@@ -106,7 +106,7 @@ pub fn restore(
     let (_lock, staging) = directory.begin(Origin::Restore)?;
     let built = staging.build(|staged| create_cluster(staged, config, file, revision));
     if built.is_err() {
-        // The first error says more than one of the cleanup.
+        // Return the first error, not the cleanup's.
         let _ = staging
             .discard()
             .and_then(|()| directory.leave_as_found(before));

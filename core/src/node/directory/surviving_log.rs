@@ -8,7 +8,7 @@ use super::survivor::Extent;
 use crate::ids::LogIndex;
 use crate::proto::store;
 use crate::raft::convert;
-use crate::raft::log::segments::{Inspection, JournalReader};
+use crate::raft::log::segments::{Inspection, SegmentReader};
 use crate::raft::types::Entry;
 use crate::state::{Batch, Durability, Roster, State, StateError, decode};
 use crate::storage::data_dir::Directory;
@@ -133,7 +133,7 @@ impl SurvivingLog {
     /// from before an installed snapshot, which may be those of an earlier leader.
     fn continues(
         &self,
-        part: &JournalReader,
+        part: &SegmentReader,
         applied: Option<store::LogId>,
     ) -> Result<bool, DatabaseError> {
         let id_at = |index: u64| {
@@ -162,6 +162,6 @@ fn apply(batch: &mut Batch<'_>, entry: Entry) -> Result<(), StateError> {
     let command = command.transpose()?;
     let membership = entry.payload.membership.as_ref();
     let membership = membership.map(convert::membership_out);
-    batch.apply_without_answer(id, command.as_ref(), membership.as_ref())?;
+    batch.apply_without_response(id, command.as_ref(), membership.as_ref())?;
     Ok(())
 }

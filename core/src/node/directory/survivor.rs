@@ -20,7 +20,7 @@ pub struct Extent {
 /// The identity and data of a survivor.
 #[derive(Clone, Debug)]
 pub struct Survivor {
-    /// Its record in `identity.json`.
+    /// The node's record in `identity.json`.
     pub record: NodeRecord,
     /// Whether it can prove its identity to the other members, and has a log that is whole and not
     /// outdated. If not, it cannot return to its cluster.
@@ -40,9 +40,9 @@ pub struct Survivor {
 /// Another member, as the survivor knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherMember {
-    /// Its id.
+    /// The node's id.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// Whether it has a copy of the data.
     pub holds_data: bool,
@@ -87,14 +87,14 @@ pub fn judge(
     lost: &[String],
 ) -> Result<(), RecoverError> {
     let votes = |node: NodeId| survivor.voters.contains(&node);
-    let answering = heard.iter().filter(|heard| votes(heard.node)).count();
-    if !survivor.can_return && answering > 0 {
-        return Err(RecoverError::CannotReturn { answering });
+    let responding = heard.iter().filter(|heard| votes(heard.node)).count();
+    if !survivor.can_return && responding > 0 {
+        return Err(RecoverError::CannotReturn { responding });
     }
-    let with_this = answering + usize::from(votes(survivor.record.identity.node));
+    let with_this = responding + usize::from(votes(survivor.record.identity.node));
     if with_this >= quorum(survivor.voters.len()) && survivor.voters.len() > 1 {
         return Err(RecoverError::Alive {
-            answering,
+            responding,
             voters: survivor.voters.len(),
         });
     }
@@ -236,7 +236,7 @@ mod tests {
         assert!(matches!(
             judge(&survivor(4, 90), &heard(&[2, 3]), &[], &[]),
             Err(RecoverError::Alive {
-                answering: 2,
+                responding: 2,
                 voters: 5
             })
         ));
@@ -251,7 +251,7 @@ mod tests {
         assert!(judge(&without_key, &[], &[], &["b".to_owned()]).is_ok());
         assert!(matches!(
             judge(&without_key, &[heard(1, 1)], &[], &[]),
-            Err(RecoverError::CannotReturn { answering: 1 })
+            Err(RecoverError::CannotReturn { responding: 1 })
         ));
     }
 

@@ -12,7 +12,7 @@ use crate::join::clock_skew::Gap;
 use crate::join::inviter::{Leadership, Proposal};
 use crate::join::line::KubernetesHint;
 use crate::join::service::{Host, Known};
-use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_answer};
+use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_response};
 use crate::membership::{Address, MemberView, addresses};
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
@@ -307,7 +307,7 @@ impl Host for Admission {
         let certificate = bootstrap::sign(&authority, &subject, key)
             .inspect_err(|error| tracing::error!(%error, "a certificate could not be signed"))
             .ok()?;
-        Some(signed_answer::sign(&authority, certificate, view))
+        Some(signed_response::sign(&authority, certificate, view))
     }
 
     async fn relay(&self, request: RelayedSubmit) -> Option<SubmitReply> {

@@ -381,7 +381,7 @@ impl RoleController {
         }
         for (node, response) in watch.pending.collect(ROUND).await {
             if !receives_log(node) {
-                watch.health.answered(node, &self.policy, runtime::now());
+                watch.health.responded(node, &self.policy, runtime::now());
                 if let Some(asked) = watch.asked.get_mut(&node) {
                     asked.informed = response.informed;
                 }

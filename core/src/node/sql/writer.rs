@@ -34,7 +34,7 @@ pub(super) struct Writer {
     engine: Arc<Engine>,
     pub(super) name: String,
     pub(super) database_id: u64,
-    /// It is fair: writers get it in the order of their arrival.
+    /// The lock is fair: writers get it in the order of their arrival.
     turn: Arc<tokio::sync::Mutex<()>>,
     queue: Mutex<Queue>,
 }
@@ -103,7 +103,7 @@ impl Group {
     }
 
     fn end(self, outcome: Result<(), SqlError>) {
-        // Its clients may all be gone.
+        // The group's clients may all be gone.
         let _ = self.outcome.send(Some(outcome));
     }
 }

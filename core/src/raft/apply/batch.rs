@@ -121,7 +121,7 @@ impl Batch {
             let response = if entry.awaited {
                 batch.apply(entry.id, command, membership)?
             } else {
-                batch.apply_without_answer(entry.id, command, membership)?
+                batch.apply_without_response(entry.id, command, membership)?
             };
             if runtime::is_observed() {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));

@@ -123,7 +123,7 @@ impl StateMachine {
     }
 
     /// How far this state has come, for the log's checks.
-    pub(crate) fn positions(&self) -> StateProgress {
+    pub(in crate::raft) fn positions(&self) -> StateProgress {
         self.positions.clone()
     }
 
@@ -439,7 +439,7 @@ mod tests {
         const LARGE: usize = 1 << 20;
         let directory = tempfile::tempdir().unwrap();
         let databases = Databases::new(directory.path(), None);
-        let mut journal = create(&databases);
+        let mut segment_log = create(&databases);
         let entry = |index| {
             let put = Body::Put(PutRequest {
                 key: b"key".to_vec().into(),
@@ -458,8 +458,10 @@ mod tests {
             peer_positions: vec![],
         };
         let entries: Vec<Entry> = (0..20).map(entry).collect();
-        journal.write(&[Step::Append(entries)], &piggyback).unwrap();
-        drop(journal);
+        segment_log
+            .write(&[Step::Append(entries)], &piggyback)
+            .unwrap();
+        drop(segment_log);
         let log = Log::open(&databases, OpenMode::MustExist, NodeId(1))
             .await
             .unwrap();

@@ -36,11 +36,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio::sync::{Notify, oneshot};
 
 use self::memory::{Job, Memory, pair};
-use self::segments::{Journal, JournalReader, PeerPosition};
+use self::segments::{PeerPosition, SegmentLog, SegmentReader};
 use self::size::FreeSpace;
 use self::writer::write_queue;
 use super::invariants::StateProgress;
@@ -83,7 +82,7 @@ impl Drop for Handle {
 struct LogShared {
     me: NodeId,
     memory: Mutex<Memory>,
-    reader: JournalReader,
+    reader: SegmentReader,
     /// Wakes the writer.
     queued: Notify,
     /// Changes after each write.
@@ -119,8 +118,8 @@ impl Log {
         me: NodeId,
     ) -> Result<Self, DatabaseError> {
         let place = databases.clone();
-        let open = move || Journal::open(runtime::disk(), &place, mode, me);
-        let (journal, contents) = runtime::blocking(open).await?;
+        let open = move || SegmentLog::open(runtime::disk(), &place, mode, me);
+        let (segment_log, contents) = runtime::blocking(open).await?;
         runtime::observe(|| Event::LogOpened {
             node: me.0,
             vote: contents.vote.map(|vote| {
@@ -135,7 +134,7 @@ impl Log {
         let shared = Arc::new(LogShared {
             me,
             memory: Mutex::new(Memory::new(contents)),
-            reader: journal.reader(),
+            reader: segment_log.reader(),
             queued: Notify::new(),
             flushed: watch::channel(()).0,
             sync_micros: AtomicU64::new(0),
@@ -145,7 +144,10 @@ impl Log {
             leaders: Counter::default(),
             unwritten: Arc::default(),
         });
-        drop(runtime::spawn(write_queue(Arc::clone(&shared), journal)));
+        drop(runtime::spawn(write_queue(
+            Arc::clone(&shared),
+            segment_log,
+        )));
         Ok(Self {
             handle: Arc::new(Handle { shared }),
         })

@@ -55,7 +55,7 @@ async fn positions_of_peers_since_the_last_write_outlive_an_orderly_end() {
 async fn entries_to_apply_are_read_in_pieces() {
     let directory = tempfile::tempdir().unwrap();
     let databases = Databases::new(directory.path(), None);
-    let mut journal = create(&databases);
+    let mut segment_log = create(&databases);
     let large = |index| Entry {
         payload: Payload {
             command: Some(vec![index as u8; READ_BYTES / 2].into()),
@@ -64,10 +64,10 @@ async fn entries_to_apply_are_read_in_pieces() {
         ..entry(index)
     };
     let entries: Vec<Entry> = (1..10).map(large).collect();
-    journal
+    segment_log
         .write(&[Step::Append(entries.clone())], &Piggyback::default())
         .unwrap();
-    drop(journal);
+    drop(segment_log);
     let mut log = Log::open(&databases, OpenMode::MustExist, NodeId(1))
         .await
         .unwrap();

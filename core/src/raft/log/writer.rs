@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures_util::FutureExt as _;
 
 use super::memory::Job;
-use super::segments::{Journal, Piggyback, Recycling, Step};
+use super::segments::{Piggyback, Recycling, SegmentLog, Step};
 use super::{LogShared, failed};
 use crate::event::Event;
 use crate::runtime::fault_point;
@@ -14,10 +14,10 @@ use crate::runtime::{self, Task, Worker};
 use crate::storage::sqlite::DatabaseError;
 
 /// Writes what is queued until the log is closed and the queue is empty, or until the first error.
-pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
+pub(super) async fn write_queue(shared: Arc<LogShared>, segment_log: SegmentLog) {
     let writer = runtime::worker("log-writer");
     let recycler = runtime::worker("log-recycler");
-    let journal = Arc::new(Mutex::new(journal));
+    let segment_log = Arc::new(Mutex::new(segment_log));
     let mut recycling: Option<Task<()>> = None;
     while let Some((jobs, piggyback)) = next_write(&shared).await {
         for job in &jobs {
@@ -29,10 +29,13 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, journal: Journal) {
         let steps: Vec<Step> = jobs.iter().filter_map(Job::step).collect();
         let began = runtime::now();
         let (written, due) = {
-            let journal = Arc::clone(&journal);
+            let segment_log = Arc::clone(&segment_log);
             let write = move || {
-                let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
-                (journal.write(&steps, &piggyback), journal.recycling())
+                let mut segment_log = segment_log.lock().unwrap_or_else(PoisonError::into_inner);
+                (
+                    segment_log.write(&steps, &piggyback),
+                    segment_log.recycling(),
+                )
             };
             writer.run(write).await
         };

@@ -69,7 +69,7 @@ pub struct RollbackCheck {
 }
 
 impl RollbackCheck {
-    pub(crate) fn new(instance: Arc<CurrentInstance>, peers: Arc<Peers>) -> Self {
+    pub(in crate::raft) fn new(instance: Arc<CurrentInstance>, peers: Arc<Peers>) -> Self {
         Self {
             instance,
             peers,

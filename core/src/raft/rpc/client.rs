@@ -276,7 +276,7 @@ impl RaftNetworkV2<Types> for Sender {
         let began = runtime::now();
         let response = match runtime::timeout(limit, self.ask(&append)).await {
             Ok(response) => response,
-            Err(Elapsed) => Err(Status::deadline_exceeded("no answer in time")),
+            Err(Elapsed) => Err(Status::deadline_exceeded("no response in time")),
         };
         call.end(&response);
         let response = response.map_err(|status| failed(&status))?;
@@ -286,8 +286,8 @@ impl RaftNetworkV2<Types> for Sender {
             let (held, sync) = (response.held_micros, response.sync_micros);
             self.peers.pace().note(self.target, began, held, sync);
         }
-        if fails!("buggify/append.answer-lost") {
-            return Err(failed(&Status::unavailable("the answer was lost")));
+        if fails!("buggify/append.response-lost") {
+            return Err(failed(&Status::unavailable("the response was lost")));
         }
         // A peer responds only when everything that it accepted before is on its disk. So an append
         // without entries also acknowledges the previous entry, whose own response may have been
@@ -315,7 +315,7 @@ impl RaftNetworkV2<Types> for Sender {
             Some(append_response::Outcome::HigherVote(vote)) => Ok(
                 AppendEntriesResponse::HigherVote(self.vote_of_peer(Some(&vote))?),
             ),
-            None => Err(malformed("an answer to an append without an outcome")),
+            None => Err(malformed("a response to an append without an outcome")),
         }
     }
 

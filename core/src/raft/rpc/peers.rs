@@ -70,7 +70,7 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if !self.ended {
-            self.peers.note_call(self.node, Some("no answer in time"));
+            self.peers.note_call(self.node, Some("no response in time"));
         }
     }
 }

@@ -3,28 +3,29 @@
 use std::io;
 
 use crate::etcd_error::EtcdError;
-use crate::proto::peer::{Answer, Nothing, Rejected, answer};
+use crate::proto::peer::command_response::Kind;
+use crate::proto::peer::{CommandResponse, Nothing, Rejected};
 use crate::state::{Rejection, Response, SystemResponse};
 
 /// To the wire.
 #[must_use]
-pub fn response_out(response: Response) -> Answer {
+pub fn response_out(response: Response) -> CommandResponse {
     let encoded = match response {
         // `ResponseTooLarge` never reaches a client. The proposer has turned it into
         // `ProposeError::Unknown`.
-        Response::Blank | Response::ResponseTooLarge => answer::Answer::Blank(Nothing {}),
-        Response::Put(response) => answer::Answer::Put(response),
-        Response::DeleteRange(response) => answer::Answer::DeleteRange(response),
-        Response::Txn(response) => answer::Answer::Txn(response),
-        Response::Compact(response) => answer::Answer::Compact(response),
-        Response::LeaseGrant(response) => answer::Answer::LeaseGrant(response),
-        Response::LeaseRevoke(response) => answer::Answer::LeaseRevoke(response),
-        Response::System(SystemResponse::Done) => answer::Answer::Done(Nothing {}),
-        Response::System(SystemResponse::Admitted(member)) => answer::Answer::Admitted(member),
-        Response::Rejected(rejection) => answer::Answer::Rejected(rejection_out(&rejection)),
+        Response::Blank | Response::ResponseTooLarge => Kind::Blank(Nothing {}),
+        Response::Put(response) => Kind::Put(response),
+        Response::DeleteRange(response) => Kind::DeleteRange(response),
+        Response::Txn(response) => Kind::Txn(response),
+        Response::Compact(response) => Kind::Compact(response),
+        Response::LeaseGrant(response) => Kind::LeaseGrant(response),
+        Response::LeaseRevoke(response) => Kind::LeaseRevoke(response),
+        Response::System(SystemResponse::Done) => Kind::Done(Nothing {}),
+        Response::System(SystemResponse::Admitted(member)) => Kind::Admitted(member),
+        Response::Rejected(rejection) => Kind::Rejected(rejection_out(&rejection)),
     };
-    Answer {
-        answer: Some(encoded),
+    CommandResponse {
+        kind: Some(encoded),
     }
 }
 
@@ -32,24 +33,24 @@ pub fn response_out(response: Response) -> Answer {
 ///
 /// # Errors
 /// When a newer node gave a response that this version does not know.
-pub fn response_in(encoded: Answer) -> io::Result<Response> {
+pub fn response_in(encoded: CommandResponse) -> io::Result<Response> {
     let unknown = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            "an answer that this version does not know",
+            "a response that this version does not know",
         )
     };
-    Ok(match encoded.answer.ok_or_else(unknown)? {
-        answer::Answer::Blank(_) => Response::Blank,
-        answer::Answer::Put(response) => Response::Put(response),
-        answer::Answer::DeleteRange(response) => Response::DeleteRange(response),
-        answer::Answer::Txn(response) => Response::Txn(response),
-        answer::Answer::Compact(response) => Response::Compact(response),
-        answer::Answer::LeaseGrant(response) => Response::LeaseGrant(response),
-        answer::Answer::LeaseRevoke(response) => Response::LeaseRevoke(response),
-        answer::Answer::Done(_) => Response::System(SystemResponse::Done),
-        answer::Answer::Admitted(member) => Response::System(SystemResponse::Admitted(member)),
-        answer::Answer::Rejected(rejected) => {
+    Ok(match encoded.kind.ok_or_else(unknown)? {
+        Kind::Blank(_) => Response::Blank,
+        Kind::Put(response) => Response::Put(response),
+        Kind::DeleteRange(response) => Response::DeleteRange(response),
+        Kind::Txn(response) => Response::Txn(response),
+        Kind::Compact(response) => Response::Compact(response),
+        Kind::LeaseGrant(response) => Response::LeaseGrant(response),
+        Kind::LeaseRevoke(response) => Response::LeaseRevoke(response),
+        Kind::Done(_) => Response::System(SystemResponse::Done),
+        Kind::Admitted(member) => Response::System(SystemResponse::Admitted(member)),
+        Kind::Rejected(rejected) => {
             Response::Rejected(rejection_in(&rejected).ok_or_else(unknown)?)
         }
     })
@@ -167,14 +168,14 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_an_error() {
-        assert!(response_in(Answer { answer: None }).is_err());
+        assert!(response_in(CommandResponse { kind: None }).is_err());
         let rejected = Rejected {
             reason: 9_999,
             detail: String::new(),
         };
         assert!(
-            response_in(Answer {
-                answer: Some(answer::Answer::Rejected(rejected))
+            response_in(CommandResponse {
+                kind: Some(Kind::Rejected(rejected))
             })
             .is_err()
         );

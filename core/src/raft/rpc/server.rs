@@ -505,7 +505,7 @@ impl PeerService {
 
 fn outcome_out(result: Result<crate::state::Response, ProposeError>) -> propose_outcome::Outcome {
     match result {
-        Ok(response) => propose_outcome::Outcome::Answer(response_out(response)),
+        Ok(response) => propose_outcome::Outcome::Applied(response_out(response)),
         Err(ProposeError::NotLeader(leader)) => {
             propose_outcome::Outcome::NotLeader(leader.map_or(0, |leader| leader.0))
         }

@@ -138,7 +138,7 @@ impl<'s> Batch<'s> {
     /// Like [`Batch::apply`], for an entry whose response no client waits for. Data that only the
     /// response needs are not read, so a transaction with many reads takes no more memory than its
     /// puts.
-    pub fn apply_without_answer(
+    pub fn apply_without_response(
         &mut self,
         log_id: LogId,
         command: Option<&Command>,

@@ -98,7 +98,7 @@ pub struct Revisions {
 /// A lease as the log knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
+    /// The lease's id.
     pub id: LeaseId,
     /// The time to live that was granted, in seconds.
     pub ttl_seconds: i64,

@@ -39,7 +39,7 @@ pub enum DatabaseError {
     OtherFormat {
         /// The database.
         file: String,
-        /// Its format.
+        /// The database's format.
         found: i32,
     },
     /// The content cannot be trusted.
@@ -99,7 +99,7 @@ pub enum DatabaseError {
         /// The database.
         file: String,
     },
-    /// Any other answer of SQLite.
+    /// Any other error of SQLite.
     #[error("{file}: {source}")]
     Sqlite {
         /// The database.

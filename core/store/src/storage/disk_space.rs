@@ -21,7 +21,7 @@ pub struct SpaceLimits {
 impl SpaceLimits {
     /// Whether the disk counts as full. Free pages help the state alone: the Raft log and the
     /// write-ahead logs need the file system, so half of the room must be there. A disk that
-    /// `was_full` needs the reserve on top, so that the answer does not change all the time.
+    /// `was_full` needs the reserve on top, so that the result does not change all the time.
     #[must_use]
     pub fn is_full(self, was_full: bool, space: DiskSpace) -> bool {
         let reserve = if was_full { self.reserve } else { 0 };

@@ -79,9 +79,9 @@ impl IdentityFile {
 /// Why a record cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RecordError {
-    /// It is damaged, for this reason.
+    /// The record is damaged, for this reason.
     Damaged(String),
-    /// It has this format, which is not ours.
+    /// The record has this format, which is not ours.
     OtherFormat(i32),
 }
 

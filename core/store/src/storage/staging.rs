@@ -114,7 +114,7 @@ impl Staging {
         created
             .and_then(|()| self.clear())
             .map_err(|error| self.home.io(error))?;
-        // The first error says more than one of the cleanup.
+        // Return the first error, not the cleanup's.
         let built = fill(&self.inner).inspect_err(|_| drop(self.clear()))?;
         self.commit(&built.0)?;
         Ok(built)

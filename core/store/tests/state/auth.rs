@@ -138,7 +138,7 @@ fn with_ann() -> Driver {
     driver
 }
 
-/// Every command about users with its answer, in a state that earlier lines made.
+/// Every command about users with its response, in a state that earlier lines made.
 #[test]
 fn users_and_roles_change_as_in_etcd() {
     use EtcdError as E;

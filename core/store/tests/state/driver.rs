@@ -75,12 +75,12 @@ impl Driver {
     }
 
     /// Applies one entry whose answer no client waits for.
-    pub(crate) fn apply_without_answer(&mut self, body: impl Into<Body>) -> Response {
+    pub(crate) fn apply_without_response(&mut self, body: impl Into<Body>) -> Response {
         self.index += 1;
         let (id, command) = (log_id(self.index), state::command(body.into()));
         let mut batch = self.state.begin().unwrap();
         let response = batch
-            .apply_without_answer(id, Some(&command), None)
+            .apply_without_response(id, Some(&command), None)
             .unwrap();
         batch.commit(Durability::Lazy).unwrap();
         response

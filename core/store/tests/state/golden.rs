@@ -19,11 +19,11 @@ use quorate_base::proto::etcdserverpb::{
     PutRequest, PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
 use quorate_base::proto::peer::{
-    self, Answer, AppendRequest, AppendResponse, Memory, Nothing, PartialSuccess, ProposeOutcome,
-    ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse, RecallRequest,
-    RecallResponse, Rejected, ReportRequest, ReportResponse, Route, SnapshotRequest,
-    SnapshotResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse, answer,
-    append_response, propose_outcome, read_index_response, snapshot_request,
+    self, AppendRequest, AppendResponse, CommandResponse, Memory, Nothing, PartialSuccess,
+    ProposeOutcome, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
+    RecallRequest, RecallResponse, Rejected, ReportRequest, ReportResponse, Route, SnapshotRequest,
+    SnapshotResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
+    append_response, command_response, propose_outcome, read_index_response, snapshot_request,
 };
 use quorate_base::proto::store::command::Body;
 use quorate_base::proto::store::key_change::Change;
@@ -724,25 +724,21 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         detail: "why".into(),
     };
     let answers = [
-        answer::Answer::Blank(Nothing {}),
-        answer::Answer::Put(PutResponse {
+        command_response::Kind::Blank(Nothing {}),
+        command_response::Kind::Put(PutResponse {
             header,
             prev_kv: None,
         }),
-        answer::Answer::DeleteRange(DeleteRangeResponse::default()),
-        answer::Answer::Txn(TxnResponse::default()),
-        answer::Answer::Compact(CompactionResponse::default()),
-        answer::Answer::LeaseGrant(LeaseGrantResponse::default()),
-        answer::Answer::LeaseRevoke(LeaseRevokeResponse::default()),
-        answer::Answer::Done(Nothing {}),
-        answer::Answer::Admitted(member()),
-        answer::Answer::Rejected(rejected),
+        command_response::Kind::DeleteRange(DeleteRangeResponse::default()),
+        command_response::Kind::Txn(TxnResponse::default()),
+        command_response::Kind::Compact(CompactionResponse::default()),
+        command_response::Kind::LeaseGrant(LeaseGrantResponse::default()),
+        command_response::Kind::LeaseRevoke(LeaseRevokeResponse::default()),
+        command_response::Kind::Done(Nothing {}),
+        command_response::Kind::Admitted(member()),
+        command_response::Kind::Rejected(rejected),
     ];
-    let answers = answers.map(|answer| {
-        Outcome::Answer(Answer {
-            answer: Some(answer),
-        })
-    });
+    let answers = answers.map(|answer| Outcome::Applied(CommandResponse { kind: Some(answer) }));
     let others = [
         Outcome::NotLeader(7),
         Outcome::Overloaded(Nothing {}),

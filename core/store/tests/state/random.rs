@@ -1,4 +1,4 @@
-//! Random commands, with each answer compared to the model. The state is then restarted, swept,
+//! Random commands, with each response compared to the model. The state is then restarted, swept,
 //! sent and received.
 
 use bytes::Bytes;
@@ -270,10 +270,10 @@ proptest! {
         other.apply_all(&log);
         prop_assert_eq!(other.state.snapshots().digest().unwrap(), digest);
 
-        // The same log on a node where no client waits for the answers.
+        // The same log on a node where no client waits for the responses.
         let mut without_answers = Driver::new();
         for body in &log {
-            let answer = without_answers.apply_without_answer(body.clone());
+            let answer = without_answers.apply_without_response(body.clone());
             prop_assert!(!tells_of_keys(&answer), "{:?}", answer);
         }
         prop_assert_eq!(without_answers.state.snapshots().digest().unwrap(), digest);
@@ -297,7 +297,7 @@ proptest! {
     }
 }
 
-/// Whether an answer contains data that were read for it alone.
+/// Whether a response contains data that were read for it alone.
 fn tells_of_keys(answer: &Response) -> bool {
     fn txn(answer: &TxnResponse) -> bool {
         answer

@@ -1,6 +1,6 @@
-//! Scripts: a sentence, commands after `> `, and the answers of the state machine.
+//! Scripts: a sentence, commands after `> `, and the responses of the state machine.
 //!
-//! `UPDATE_SCRIPTS=1 cargo test --workspace --test state scripts` records the answers
+//! `UPDATE_SCRIPTS=1 cargo test --workspace --test state scripts` records the responses
 //! again. Review the difference like code.
 
 use std::fmt::Write;

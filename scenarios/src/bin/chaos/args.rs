@@ -44,7 +44,8 @@ enum Command {
         /// The format of the report: a page for people, or one JSON object as the last line.
         #[arg(long, short, value_enum, default_value_t = Output::Text)]
         output: Output,
-        /// Saves the calls of all clients as JSON Lines. `check --model etcd-api` judges them again.
+        /// Saves the calls of all clients as JSON Lines. `check --model etcd-api` judges them
+        /// again.
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
         /// Saves the trace: every event on a line.
@@ -234,7 +235,7 @@ impl Which {
     }
 }
 
-/// Parses and checks the command line. An error has been printed. The answer is empty after
+/// Parses and checks the command line. An error has been printed. The result is empty after
 /// `--help`.
 pub(crate) fn parse() -> Result<Option<Order>, Exit> {
     let typed = match Typed::try_parse() {

@@ -1,4 +1,4 @@
-//! Performs an order, and answers the exit status.
+//! Performs an order, and returns the exit status.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -142,7 +142,7 @@ fn announce(setup: &Setup<'_>) {
     ));
 }
 
-/// Performs a run. If the harness panics, there is no answer, and standard error has the message.
+/// Performs a run. If the harness panics, there is no result, and standard error has the message.
 pub(crate) fn attempt(setup: &Setup<'_>, keep: Keep) -> Option<Run> {
     let run = || run(setup, keep);
     catch_unwind(AssertUnwindSafe(run)).ok()

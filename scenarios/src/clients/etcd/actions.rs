@@ -227,9 +227,9 @@ async fn compact(client: &mut Client) -> Option<()> {
         let mut state = client.shared.state();
         let deleted = Some(state.deleted).filter(|at| at_deletion && *at > state.compacted);
         let revision = deleted
-            .unwrap_or(state.witnessed - kept)
+            .unwrap_or(state.observed - kept)
             .max(state.recording.conditions.revision + 1)
-            .min(state.witnessed);
+            .min(state.observed);
         state.compacted = state.compacted.max(revision);
         revision
     };

@@ -20,7 +20,7 @@ use super::messages::{self, bytes, header, key_value, text};
 
 /// The id of a member that does not exist.
 const NOBODY: u64 = 1;
-/// An observer leaves when no leader has changed for so long, or after so many changes.
+/// A call of `Observe` ends when no leader has changed for so long, or after so many changes.
 const OBSERVES: (Duration, usize) = (Duration::from_millis(700), 4);
 
 type Reply = Result<(Header, Response), Status>;

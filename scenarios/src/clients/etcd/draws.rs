@@ -72,7 +72,7 @@ impl Client {
         revision.max(first)
     }
 
-    /// A key as the witnesses last saw it.
+    /// A key as the observers last saw it.
     pub(super) fn seen(&self, key: &str) -> KeyValue {
         self.shared
             .state()
@@ -82,7 +82,7 @@ impl Client {
             .unwrap_or_default()
     }
 
-    /// The first or the last key of a range, as the witnesses last saw it.
+    /// The first or the last key of a range, as the observers last saw it.
     fn seen_in(&mut self, keys: &Keys) -> KeyValue {
         let is_last = self.one_in(3);
         let state = self.shared.state();

@@ -31,9 +31,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// A node, as clients know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its name in reports.
+    /// The node's name in reports.
     pub name: String,
-    /// Its client port, as `host:port`. The node should advertise it as a client URL.
+    /// The node's client port, as `host:port`. The node should advertise it as a client URL.
     pub address: String,
 }
 

@@ -14,7 +14,7 @@
 //! | `sessions` | renewers, locks and elections |
 //! | `users` | changes of rights, and the calls of clients with few rights |
 //! | `transfers` | transfers of leadership |
-//! | `watching` | witnesses and other watchers |
+//! | `watching` | observers and other watchers |
 //! | `space` | the quota, its alarm, and the operator who ends the alarm |
 //! | `probing` | status and serializable reads at each node |
 //! | `client` | a client, which records its calls |
@@ -70,7 +70,7 @@ const PREPARED_WITHIN: Duration = Duration::from_secs(60);
 const COMMIT_SAVED_EVERY: Duration = Duration::from_millis(1_100);
 /// How long the clients may take for what they have begun.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
-/// How long the witnesses may take for the last revision. The judge allows them less.
+/// How long the observers may take for the last revision. The judge allows them less.
 const SEEN_WITHIN: Duration = Duration::from_secs(3);
 /// How long the last short lease may take to expire. The judge allows it less.
 const EXPIRED_WITHIN: Duration = Duration::from_secs(20);
@@ -139,7 +139,7 @@ impl Traffic {
         };
         {
             let mut state = shared.state();
-            (state.witnessed, state.draws_left) =
+            (state.observed, state.draws_left) =
                 (header.revision, workload.operations.unwrap_or(u64::MAX));
             state.recording.conditions = Conditions {
                 is_etcd: target.is_etcd,
@@ -187,16 +187,16 @@ impl Traffic {
     pub async fn run(mut self, time: Times, heal: Heal) -> Recording {
         let shared = Arc::clone(&self.root.shared);
         let least_end = runtime::now() + time.faults + time.healed;
-        let witnesses = self.start();
+        let observers = self.start();
         while !heal.has_happened() {
             runtime::sleep(Duration::from_millis(50)).await;
         }
-        let calm = shared.now();
+        let healed = shared.now();
         shared.state().phase = Phase::Healed;
         runtime::sleep(time.healed.max(least_end - runtime::now())).await;
         shared.state().phase = Phase::Ending;
         shared
-            .until(ENDS_WITHIN, |state| state.tasks <= witnesses)
+            .until(ENDS_WITHIN, |state| state.tasks <= observers)
             .await;
 
         // A cluster that does not serve is a matter of liveness, which the caller judges.
@@ -219,24 +219,24 @@ impl Traffic {
         shared.until(ENDS_WITHIN, |state| state.tasks == 0).await;
 
         let mut recording = std::mem::take(&mut shared.state().recording);
-        recording.conditions.healed = Some(calm);
+        recording.conditions.healed = Some(healed);
         recording.calls.sort_by_key(|call| call.began);
         recording
     }
 
-    /// Starts all clients. Returns the number of witnesses.
+    /// Starts all clients. Returns the number of observers.
     fn start(&mut self) -> usize {
         let (root, clients) = (&mut self.root, self.workload.clients);
-        let (nodes, wander) = (root.shared.links.len(), root.shared.plan.witnesses_wander);
-        let witnesses = if wander { 2 } else { nodes };
+        let (nodes, wander) = (root.shared.links.len(), root.shared.plan.observers_wander);
+        let observers = if wander { 2 } else { nodes };
         let needs_operator = space::needs_operator(root);
         let mut at = |place: usize| Client {
             node: place % nodes,
             ..root.fork(Identity::User(ROOT))
         };
         let mut tasks: Vec<runtime::BoxFuture<'static, ()>> = Vec::new();
-        for place in 0..witnesses {
-            tasks.push(Box::pin(watching::witness(at(place))));
+        for place in 0..observers {
+            tasks.push(Box::pin(watching::observer(at(place))));
         }
         for place in 0..nodes {
             tasks.push(Box::pin(probing::probe(at(place))));
@@ -251,7 +251,7 @@ impl Traffic {
             )));
         }
         tasks.into_iter().for_each(|task| root.spawn(task));
-        witnesses
+        observers
     }
 }
 

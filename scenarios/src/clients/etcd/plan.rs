@@ -75,9 +75,9 @@ pub(super) struct Plan {
     /// One value in so many is large. None is if this is 0.
     pub(super) large_values: u64,
     pub(super) authentication: bool,
-    /// Whether two witnesses go from node to node, so that nodes are also without any watcher.
-    pub(super) witnesses_wander: bool,
-    pub(super) witnesses_require_leader: bool,
+    /// Whether two observers go from node to node, so that nodes are also without any watcher.
+    pub(super) observers_wander: bool,
+    pub(super) observers_require_leader: bool,
     /// Whether a third of the unary calls go through the JSON gateway.
     pub(super) json: bool,
 }
@@ -106,8 +106,8 @@ impl Plan {
             keys: [1, 1, 3, 12][random.below(4) as usize],
             large_values: [0, 0, 8, 2][random.below(4) as usize],
             authentication,
-            witnesses_wander: random.below(3) == 0,
-            witnesses_require_leader: random.below(2) == 0,
+            observers_wander: random.below(3) == 0,
+            observers_require_leader: random.below(2) == 0,
             json: random.below(2) == 0,
         }
     }
@@ -135,7 +135,7 @@ impl Limits {
             ("limit/page.bytes", &[1, 600, 5_000]),
             ("limit/feed.bytes", &[1, 2_000, 20_000]),
             (Self::LEASE_CHANGES, &[1, 4]),
-            // The witnesses have to get every revision, and none has so much for them.
+            // The observers have to get every revision, and none has so much for them.
             (Self::REVISION_BYTES, &[32 << 10]),
             (Self::TOKEN_SECONDS, &[2]),
             // All keys fit with large values, so a compaction always gets below it.

@@ -94,7 +94,8 @@ pub(super) async fn renew(mut client: Client) -> Option<()> {
         client.kv(Op::Put(put)).await?;
         leases.push(lease);
     }
-    // After the heal the judge demands checkpoints, which a leader writes only for a hundred leases.
+    // After the heal the judge demands checkpoints, which a leader writes only for a hundred
+    // leases.
     if client.one_in(6) && client.shared.phase() == Phase::Faults {
         let count = client.below(MANY_LEASES);
         let grants = (0..count).map(|_| {

@@ -17,9 +17,9 @@ pub(super) enum Phase {
     #[default]
     Faults,
     Healed,
-    /// Only the witnesses go on.
+    /// Only the observers go on.
     Ending,
-    /// The witnesses end when they have seen the newest revision.
+    /// The observers end when they have seen the newest revision.
     Closing,
     Closed,
 }
@@ -52,11 +52,11 @@ pub(super) struct State {
     pub(super) draws_left: u64,
     /// The newest revision of any response.
     pub(super) newest: i64,
-    /// The witnesses have seen every revision up to this one. Compaction stays behind it.
-    pub(super) witnessed: i64,
+    /// The observers have seen every revision up to this one. Compaction stays behind it.
+    pub(super) observed: i64,
     /// The keys at that revision.
     pub(super) keys: BTreeMap<String, KeyValue>,
-    /// The newest revision in which the witnesses have seen a deletion.
+    /// The newest revision in which the observers have seen a deletion.
     pub(super) deleted: i64,
     /// The highest revision that a client has tried to compact.
     pub(super) compacted: i64,
@@ -76,10 +76,10 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Whether more writes could let automatic compaction overtake the witnesses.
+    /// Whether more writes could let automatic compaction overtake the observers.
     pub(super) fn is_far_ahead(&self) -> bool {
         let retention = self.recording.conditions.retention;
-        retention.is_some_and(|kept| self.newest - self.witnessed > kept / 4)
+        retention.is_some_and(|kept| self.newest - self.observed > kept / 4)
     }
 
     /// A number that this run has not used yet.

@@ -67,7 +67,7 @@ pub(super) async fn clean_up(client: &mut Client, deadline: Instant) {
 async fn free(client: &mut Client) -> Option<()> {
     let revision = {
         let mut state = client.shared.state();
-        let revision = state.recording.conditions.quota.map(|_| state.witnessed);
+        let revision = state.recording.conditions.quota.map(|_| state.observed);
         state.compacted = state.compacted.max(revision.unwrap_or_default());
         revision
     };

@@ -1,4 +1,4 @@
-//! Streams of watchers: the witnesses that show the order of all writes, and watchers with options.
+//! Streams of watchers: the observers that show the order of all writes, and watchers with options.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use super::shared::Phase;
 
 /// How long a client waits for a message before it looks whether it has something else to do.
 pub(super) const TURN: Duration = Duration::from_millis(150);
-/// How long a wandering witness stays at a node.
+/// How long a wandering observer stays at a node.
 const STAYS: Duration = Duration::from_secs(1);
 
 /// An open stream. It is recorded as one call when it is closed.
@@ -156,15 +156,15 @@ impl Stream {
 
 /// Watches all keys until the end of the run. After a break it resumes behind its last event, as
 /// every client of etcd does.
-pub(super) async fn witness(mut client: Client) {
+pub(super) async fn observer(mut client: Client) {
     let shared = Arc::clone(&client.shared);
-    let mut seen = shared.state().witnessed;
+    let mut seen = shared.state().observed;
     let is_over = |seen| {
         let state = shared.state();
         state.phase == Phase::Closed || state.phase == Phase::Closing && seen >= state.newest
     };
-    let witnessed = || shared.state().witnessed;
-    while !is_over(witnessed()) {
+    let observed = || shared.state().observed;
+    while !is_over(observed()) {
         let all = Watcher {
             id: 1,
             keys: Keys::all(),
@@ -173,17 +173,17 @@ pub(super) async fn witness(mut client: Client) {
         };
         let leaves = runtime::now() + STAYS;
         let stays = || {
-            !shared.plan.witnesses_wander
+            !shared.plan.observers_wander
                 || runtime::now() < leaves
                 || shared.phase() >= Phase::Ending
         };
         if let Some(mut stream) =
-            Stream::open(&mut client, all, shared.plan.witnesses_require_leader).await
+            Stream::open(&mut client, all, shared.plan.observers_require_leader).await
         {
             while stream.error.is_none() && stays() && !is_over(seen) {
                 match stream.next(&client).await {
                     Some(notice) if notice.canceled => {
-                        seen = witnessed();
+                        seen = observed();
                         break;
                     }
                     Some(notice) => seen = seen.max(learn(&client, notice.events)),
@@ -192,18 +192,18 @@ pub(super) async fn witness(mut client: Client) {
             }
             stream.close(&client);
         }
-        if shared.plan.witnesses_wander {
+        if shared.plan.observers_wander {
             client.move_on();
         }
         client.idle(300).await;
     }
 }
 
-/// Shares the events of a witness with all clients. Returns their last revision, or 0.
+/// Shares the events of an observer with all clients. Returns their last revision, or 0.
 fn learn(client: &Client, events: Vec<Event>) -> i64 {
     let mut state = client.shared.state();
     let (known, last) = (
-        state.witnessed,
+        state.observed,
         events.last().map_or(0, |event| event.kv.modified),
     );
     for event in events.into_iter().filter(|event| event.kv.modified > known) {
@@ -214,7 +214,7 @@ fn learn(client: &Client, events: Vec<Event>) -> i64 {
             state.keys.insert(event.kv.key.clone(), event.kv);
         }
     }
-    state.witnessed = known.max(last);
+    state.observed = known.max(last);
     last
 }
 

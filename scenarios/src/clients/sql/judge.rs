@@ -2,8 +2,8 @@
 //!
 //! 1. Each error is one that its call may get. No client hears "locked".
 //! 2. The checkers of `jepsen-style` find the lists strictly serializable, and the total constant.
-//! 3. The journal has each acknowledged commit once, and no failed one. It agrees with all that
-//!    was said about transaction ids, and with real time.
+//! 3. The table of commits has each acknowledged commit once, and no failed one. It agrees with all
+//!    that was said about transaction ids, and with real time.
 //! 4. [The shadow](super::shadow) gives the same results.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,13 +59,18 @@ impl Record {
         isolated?;
         let calls = BTreeMap::from_iter(self.calls.iter().map(|call| (call.number(), call)));
         let call = |row: &Vec<String>| calls.get(&row.first()?.parse().ok()?).copied();
-        let journal: Option<Vec<&Call>> = rows.iter().map(call).collect();
-        let invented = || blame(audit, "the journal has a commit of no client".to_owned());
-        let journal = journal.ok_or_else(invented)?;
-        let places = commits(&self.calls, &journal)?;
-        ids(&self.calls, &journal)?;
+        let commits: Option<Vec<&Call>> = rows.iter().map(call).collect();
+        let invented = || {
+            blame(
+                audit,
+                "the table of commits has a commit of no client".to_owned(),
+            )
+        };
+        let commits = commits.ok_or_else(invented)?;
+        let places = places(&self.calls, &commits)?;
+        ids(&self.calls, &commits)?;
         real_time(&self.calls, &places)?;
-        shadow::compare(&self.calls, &journal)
+        shadow::compare(&self.calls, &commits)
     }
 
     fn isolation(&self) -> Result<(), Report> {
@@ -153,10 +158,11 @@ fn errors(call: &Call) -> Result<(), Report> {
     }
 }
 
-/// Checks which calls have committed, and returns the place of each in the journal, from 0.
-fn commits(calls: &[Call], journal: &[&Call]) -> Result<BTreeMap<u32, usize>, Report> {
+/// Checks which calls have committed, and returns the place of each in the table of commits, from
+/// 0.
+fn places(calls: &[Call], commits: &[&Call]) -> Result<BTreeMap<u32, usize>, Report> {
     let mut places = BTreeMap::new();
-    for (place, call) in journal.iter().enumerate() {
+    for (place, call) in commits.iter().enumerate() {
         if places.insert(call.number(), place).is_some() {
             return Err(blame(call, "a transaction has committed twice".to_owned()));
         }
@@ -172,9 +178,9 @@ fn commits(calls: &[Call], journal: &[&Call]) -> Result<BTreeMap<u32, usize>, Re
     Ok(places)
 }
 
-fn ids(calls: &[Call], journal: &[&Call]) -> Result<(), Report> {
+fn ids(calls: &[Call], commits: &[&Call]) -> Result<(), Report> {
     let mut committed = BTreeSet::new();
-    for call in journal {
+    for call in commits {
         if call.id.is_some_and(|id| !committed.insert(id)) {
             return Err(blame(
                 call,
@@ -186,7 +192,7 @@ fn ids(calls: &[Call], journal: &[&Call]) -> Result<(), Report> {
         if let Some((id, told)) = call.id.zip(call.told())
             && told != committed.contains(&id)
         {
-            let reason = format!("the outcome of id {id} was {told}, against the journal");
+            let reason = format!("the outcome of id {id} was {told}, against the table of commits");
             return Err(blame(call, reason));
         }
     }
@@ -209,11 +215,11 @@ fn real_time(calls: &[Call], places: &BTreeMap<u32, usize>) -> Result<(), Report
                 known = length.map(|length| (length, ended));
             }
         }
-        if let Some((found, (length, witness))) = place(call).or(call.found()).zip(known)
+        if let Some((found, (length, earlier))) = place(call).or(call.found()).zip(known)
             && found < length
         {
             let reason = format!("a transaction found {found} commits after {length} were known");
-            let before = format!("it began after the end of {}", line(witness));
+            let before = format!("it began after the end of {}", line(earlier));
             return Err(blame(call, reason).with_evidence([before]));
         }
     }

@@ -1,8 +1,8 @@
 //! Clients of SQL, which run beside the clients of keys in a simulated world.
 //!
 //! Lists and accounts share one database. Each transaction that writes also adds a row to the table
-//! `journal`, and each transaction first learns the journal's length. So the journal at the end of
-//! a run is the order of all commits, and every response names its place in that order.
+//! `commits`, and each transaction first learns the number of commits. So the table of commits at
+//! the end of a run is the order of all commits, and every response names its place in that order.
 //!
 //! No statement calls `random()`: all simulations of a process share SQLite's generator.
 //!
@@ -34,7 +34,7 @@ use quorate_sim::cluster::{Cluster, SqlPort};
 use quorate_sim::engine::Engine;
 use quorate_sim::host::HostId;
 use quorate_sim::seed::Seed;
-use quorate_sim::world::{Answer, SimulatedTime, World};
+use quorate_sim::world::{Pending, SimulatedTime, World};
 
 pub use self::record::Record;
 
@@ -58,7 +58,7 @@ pub(crate) fn limit(seed: Seed) -> Option<(&'static str, usize)> {
 /// The running clients.
 pub(crate) struct Clients {
     recorder: Arc<Recorder>,
-    ended: Answer<()>,
+    ended: Pending<()>,
 }
 
 impl Clients {
@@ -78,7 +78,7 @@ impl Clients {
         let token = cluster
             .probe_sql()
             .and_then(|()| cluster.create_database("main", shrinks, transaction::SCHEMA));
-        let ended = Answer::awaited();
+        let ended = Pending::awaited();
         let token = match token {
             Ok(token) => token,
             Err(reason) => {

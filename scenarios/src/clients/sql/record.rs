@@ -53,7 +53,7 @@ pub(super) struct Statement {
 /// A transaction, a question for an outcome, or a command of the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Call {
-    /// The order of its invocation is the number of the call, which the journal has.
+    /// The order of its invocation is the number of the call, which the table of commits has.
     pub(super) operation: Operation,
     /// The statements of a transaction, without those that begin and end it.
     pub(super) statements: Vec<Statement>,
@@ -125,7 +125,7 @@ impl Call {
         self.statements.get(place)?.result.as_ref()?.as_ref().ok()
     }
 
-    /// The length of the journal that the transaction has found.
+    /// The number of commits that the transaction has found.
     pub(super) fn found(&self) -> Option<usize> {
         self.rows(0)?.first()?.first()?.parse().ok()
     }

@@ -1,6 +1,6 @@
 //! The same statements on one plain SQLite.
 //!
-//! The shadow commits the transactions in the order of the journal. It runs every other
+//! The shadow commits the transactions in the order of the table of commits. It runs every other
 //! transaction at the place that this one has found, and rolls it back. All results have to be
 //! those that the clients got. So a stale read shows one whole state too, and the last transaction
 //! finds the same rows in all tables.
@@ -19,18 +19,18 @@ use super::transaction::SCHEMA;
 const SHOWN: usize = 200;
 
 /// Compares the results of all `calls` with those of the shadow.
-pub(super) fn compare(calls: &[Call], journal: &[&Call]) -> Result<(), Report> {
+pub(super) fn compare(calls: &[Call], commits: &[&Call]) -> Result<(), Report> {
     let shadow = Connection::open_in_memory().map_err(|error| broken(&error))?;
     let control = |sql| shadow.execute_batch(sql).map_err(|error| broken(&error));
     control(SCHEMA)?;
-    let committed = BTreeSet::from_iter(journal.iter().map(|call| call.number()));
+    let committed = BTreeSet::from_iter(commits.iter().map(|call| call.number()));
     let mut others: BTreeMap<usize, Vec<&Call>> = BTreeMap::new();
     for call in calls.iter().filter(|it| !committed.contains(&it.number())) {
         if let Some(place) = call.found() {
             others.entry(place).or_default().push(call);
         }
     }
-    for place in 0..=journal.len() {
+    for place in 0..=commits.len() {
         for call in others.remove(&place).unwrap_or_default() {
             control("BEGIN")?;
             for statement in call.statements.iter().take_while(|it| it.result.is_some()) {
@@ -38,7 +38,7 @@ pub(super) fn compare(calls: &[Call], journal: &[&Call]) -> Result<(), Report> {
             }
             control("ROLLBACK")?;
         }
-        if let Some(call) = journal.get(place) {
+        if let Some(call) = commits.get(place) {
             for statement in &call.statements {
                 repeat(&shadow, call, statement, place)?;
             }
@@ -46,7 +46,7 @@ pub(super) fn compare(calls: &[Call], journal: &[&Call]) -> Result<(), Report> {
     }
     match others.into_iter().next() {
         Some((place, calls)) => {
-            let length = journal.len();
+            let length = commits.len();
             let reason = format!("a transaction found {place} commits, and only {length} exist");
             Err(blame(calls[0], reason))
         }

@@ -13,33 +13,33 @@ const ACCOUNTS: u64 = 5;
 const EVENTS_PER_LIST: u32 = 60;
 
 /// The tables. No constraint forbids a row that is written twice, so that the judge sees it. A row
-/// of the journal with an amount is a whole transfer in one statement.
+/// of the table of commits with an amount is a whole transfer in one statement.
 pub(super) const SCHEMA: &str = "BEGIN;
-    CREATE TABLE journal (
+    CREATE TABLE commits (
         place INTEGER PRIMARY KEY AUTOINCREMENT, call NOT NULL, at DEFAULT CURRENT_TIMESTAMP,
         source REFERENCES accounts, target REFERENCES accounts, amount
     );
-    CREATE TABLE elements (id INTEGER PRIMARY KEY, list, element, place REFERENCES journal);
+    CREATE TABLE elements (id INTEGER PRIMARY KEY, list, element, place REFERENCES commits);
     CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance CHECK (balance >= 0));
     CREATE TABLE ballast (id INTEGER PRIMARY KEY, body);
-    CREATE TRIGGER transfer AFTER INSERT ON journal WHEN new.amount > 0 BEGIN
+    CREATE TRIGGER transfer AFTER INSERT ON commits WHEN new.amount > 0 BEGIN
         UPDATE accounts SET balance = balance + new.amount WHERE id = new.target;
         UPDATE accounts SET balance = balance - new.amount WHERE id = new.source;
     END;
     INSERT INTO accounts VALUES (0, 10), (1, 10), (2, 10), (3, 10), (4, 10);
     COMMIT";
 
-/// Reads the length of the journal. Every read has it as its first column.
-const LENGTH: &str = "SELECT (SELECT count(*) FROM journal)";
+/// Reads the number of commits. Every read has it as its first column.
+const LENGTH: &str = "SELECT (SELECT count(*) FROM commits)";
 
 /// The last transaction of a run reads everything but the times. Its second statement returns the
 /// order of all commits.
 const AUDIT: [&str; 9] = [
     LENGTH,
-    "SELECT call FROM journal ORDER BY place",
+    "SELECT call FROM commits ORDER BY place",
     "PRAGMA integrity_check",
     "PRAGMA foreign_key_check",
-    "SELECT place, source, target, amount FROM journal ORDER BY place",
+    "SELECT place, source, target, amount FROM commits ORDER BY place",
     "SELECT * FROM elements ORDER BY id",
     "SELECT * FROM accounts ORDER BY id",
     "SELECT * FROM ballast ORDER BY id",
@@ -65,7 +65,7 @@ pub(super) struct Transaction {
     pub(super) input: Value,
     pub(super) style: Style,
     pub(super) writes: bool,
-    /// The first one returns the length of the journal.
+    /// The first one returns the number of commits.
     pub(super) statements: Vec<String>,
 }
 
@@ -116,7 +116,7 @@ impl Transaction {
                 let element = i64::from(number) * 10 + step.cast_signed();
                 steps.push(Value::list(["append".into(), list.into(), element.into()]));
                 statements.push(format!(
-                    "INSERT INTO elements SELECT NULL, {list}, {element}, max(place) FROM journal"
+                    "INSERT INTO elements SELECT NULL, {list}, {element}, max(place) FROM commits"
                 ));
             } else {
                 steps.push(Value::list(["r".into(), list.into(), Value::Nil]));
@@ -141,7 +141,7 @@ impl Transaction {
         let amount = 1 + random.below(5);
         let statements = match style {
             Style::Single => vec![format!(
-                "INSERT INTO journal (call, source, target, amount) VALUES ({number}, {from}, {to}, {amount}) RETURNING place - 1"
+                "INSERT INTO commits (call, source, target, amount) VALUES ({number}, {from}, {to}, {amount}) RETURNING place - 1"
             )],
             Style::OneShot => vec![
                 entry(number),
@@ -199,9 +199,9 @@ impl Transaction {
     }
 }
 
-/// Adds a call to the journal, and returns the length before.
+/// Adds a call to the table of commits, and returns the length before.
 fn entry(number: u32) -> String {
-    format!("INSERT INTO journal (call) VALUES ({number}) RETURNING place - 1")
+    format!("INSERT INTO commits (call) VALUES ({number}) RETURNING place - 1")
 }
 
 fn balances() -> String {

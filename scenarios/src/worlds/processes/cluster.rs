@@ -9,8 +9,8 @@ use quorate_sim::world::{Outcome, World};
 use tokio::sync::oneshot;
 
 use super::Program;
-use super::journal::Journal;
 use super::monitor::{self, Hash, Monitor};
+use super::tracer::Tracer;
 use super::world::ProcessWorld;
 use crate::scenario::Setup;
 use crate::worlds::disturb::ClusterUnderTest;
@@ -47,12 +47,12 @@ impl Cluster {
     pub(super) fn new(
         setup: &Setup<'_>,
         program: &Program,
-        journal: &Journal,
+        tracer: &Tracer,
     ) -> Result<Self, String> {
         let nodes = Vec::from_iter((1..=setup.options.nodes).map(HostId::new));
         Ok(Self {
-            world: ProcessWorld::new(program, journal, &nodes, &setup.kinds(), setup.seed)?,
-            monitor: Monitor::start(&nodes, journal),
+            world: ProcessWorld::new(program, tracer, &nodes, &setup.kinds(), setup.seed)?,
+            monitor: Monitor::start(&nodes, tracer),
         })
     }
 
@@ -112,7 +112,7 @@ impl Cluster {
                 "{host} has other keys than {} at revision {revision}",
                 nodes[0]
             );
-            self.world.journal.breach(host, reason);
+            self.world.tracer.breach(host, reason);
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Cluster {
         let hash = self.run(FORMS_WITHIN, monitor::hash(host));
         let hash = hash.ok_or_else(|| format!("{host} does not respond"))?;
         hash.map_err(|status| {
-            let line = self.world.journal.last_line(host);
+            let line = self.world.tracer.last_line(host);
             let error = status.message();
             format!("{host} serves no read: {error}; its last log line is: {line}")
         })
@@ -177,7 +177,7 @@ impl Cluster {
 
 impl ClusterUnderTest for Cluster {
     fn now(&mut self) -> Duration {
-        self.world.journal.now()
+        self.world.tracer.now()
     }
 
     fn wait_until(&mut self, moment: Duration) {
@@ -210,10 +210,10 @@ impl ClusterUnderTest for Cluster {
     }
 
     fn has_struck(&mut self, marks: &[&str]) -> bool {
-        let has_fired = |journal: &Journal| marks.iter().any(|mark| journal.has_fired(mark));
-        if !has_fired(&self.world.journal) {
+        let has_fired = |tracer: &Tracer| marks.iter().any(|mark| tracer.has_fired(mark));
+        if !has_fired(&self.world.tracer) {
             self.world.count_packets();
         }
-        has_fired(&self.world.journal)
+        has_fired(&self.world.tracer)
     }
 }

@@ -15,9 +15,9 @@ use quorate_sim::world::PauseId;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Program;
-use super::journal::Journal;
 use super::network::namespace;
 use super::sandbox::{ROOT, command, tool};
+use super::tracer::Tracer;
 
 /// The size of a disk. Only what is stored takes memory.
 const DISK_BYTES: u64 = 1 << 30;
@@ -26,7 +26,7 @@ const OUT_OF_SPACE: [&str; 3] = ["no space left", "disk is full", "disk is nearl
 
 pub(super) struct Machine {
     host: HostId,
-    journal: Journal,
+    tracer: Tracer,
     process: Option<Process>,
     /// The present limits of the disk, in bytes.
     limits: BTreeMap<ImpairmentId, u64>,
@@ -37,7 +37,7 @@ pub(super) struct Machine {
 
 struct Process {
     child: Child,
-    /// The thread that copies the output into the journal.
+    /// The thread that copies the output into the tracer.
     reader: JoinHandle<()>,
     pause: Option<PauseId>,
     is_stopping: bool,
@@ -45,7 +45,7 @@ struct Process {
 
 /// How a process has ended without being killed.
 pub(super) enum End {
-    /// It stopped in order after SIGTERM.
+    /// The process stopped in order after SIGTERM.
     Stopped,
     /// A fault of its disk may be the reason.
     Excused,
@@ -64,13 +64,13 @@ pub(super) fn data_directory(host: HostId) -> String {
 
 impl Machine {
     /// Mounts the disk of a machine that is down.
-    pub(super) fn new(host: HostId, journal: &Journal) -> Result<Self, String> {
+    pub(super) fn new(host: HostId, tracer: &Tracer) -> Result<Self, String> {
         let (disk, size) = (disk(host), format!("size={DISK_BYTES},mode=700"));
         std::fs::create_dir_all(&disk).map_err(|error| format!("{disk}: {error}"))?;
         tool("mount", ["-t", "tmpfs", "-o", &size, "disk", &disk])?;
         Ok(Self {
             host,
-            journal: journal.clone(),
+            tracer: tracer.clone(),
             process: None,
             limits: BTreeMap::new(),
             has_bad_disk: Arc::default(),
@@ -95,11 +95,11 @@ impl Machine {
             .stdout(input.try_clone()?)
             .stderr(input)
             .spawn()?;
-        let (host, journal) = (self.host, self.journal.clone());
+        let (host, tracer) = (self.host, self.tracer.clone());
         let has_bad_disk = Arc::clone(&self.has_bad_disk);
         self.process = Some(Process {
             child,
-            reader: std::thread::spawn(move || read_log(output, host, &journal, &has_bad_disk)),
+            reader: std::thread::spawn(move || read_log(output, host, &tracer, &has_bad_disk)),
             pause: None,
             is_stopping: false,
         });
@@ -158,7 +158,7 @@ impl Machine {
         } else if self.has_bad_disk.load(Ordering::SeqCst) {
             End::Excused
         } else {
-            End::Unexplained(format!("{status}: {}", self.journal.last_line(self.host)))
+            End::Unexplained(format!("{status}: {}", self.tracer.last_line(self.host)))
         })
     }
 
@@ -221,21 +221,21 @@ impl Process {
     }
 }
 
-/// Copies the output of a process into the journal, and notes panics and a full disk.
-fn read_log(output: PipeReader, host: HostId, journal: &Journal, has_bad_disk: &AtomicBool) {
+/// Copies the output of a process into the tracer, and notes panics and a full disk.
+fn read_log(output: PipeReader, host: HostId, tracer: &Tracer, has_bad_disk: &AtomicBool) {
     for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
-        // The journal has its own clock, so the date that begins a line is dropped.
+        // The tracer has its own clock, so the date that begins a line is dropped.
         let is_date = |word: &str| word.starts_with("20") && word.ends_with('Z');
         let dated = line.split_once(' ').filter(|(first, _)| is_date(first));
         let line = dated.map_or(&*line, |(_, rest)| rest.trim_start());
-        journal.add_line(host, line);
+        tracer.add_line(host, line);
         if line.starts_with("thread ") && line.contains(" panicked at ") {
-            journal.breach(host, format!("{host} panicked: {line}"));
+            tracer.breach(host, format!("{host} panicked: {line}"));
         }
         let is_full = |words: &&str| line.to_lowercase().contains(*words);
         if has_bad_disk.load(Ordering::SeqCst) && OUT_OF_SPACE.iter().any(is_full) {
-            journal.count(Place::Host(host), "disk-out-of-space", String::new());
+            tracer.count(Place::Host(host), "disk-out-of-space", String::new());
         }
     }
 }

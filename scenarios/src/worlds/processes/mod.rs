@@ -18,7 +18,7 @@
 //! |---|---|
 //! | [`sandbox`] | the namespaces of a run, and what they need from the machine |
 //! | `program` | the [`Program`] under test, and its command line |
-//! | `journal` | the trace, the counts and the log of a run |
+//! | `tracer` | the trace, the counts and the log of a run |
 //! | `network` | the links between the nodes, and their packet filter |
 //! | `relay` | delays the connections between nodes |
 //! | `machine` | the process and the disk of a node |
@@ -34,13 +34,13 @@
 
 mod clients;
 mod cluster;
-mod journal;
 mod machine;
 mod monitor;
 mod network;
 mod program;
 mod relay;
 pub mod sandbox;
+mod tracer;
 mod world;
 
 use std::time::Duration;
@@ -51,7 +51,7 @@ use quorate_sim::trace::Keep;
 pub use self::program::Program;
 
 use self::cluster::Cluster;
-use self::journal::Journal;
+use self::tracer::Tracer;
 use crate::clients::heal::Heal;
 use crate::scenario::{Scenario, Setup};
 use crate::worlds::disturb::disturb;
@@ -85,15 +85,15 @@ pub fn needs_filter(scenario: &Scenario) -> bool {
 /// Performs a run of a scenario that [`Scenario::for_processes`] has accepted. Outside of a
 /// [`sandbox`], and if a tool fails, the evidence has the reason instead of a history.
 pub(crate) fn perform(setup: &Setup<'_>, keep: Keep) -> (Evidence, Transcript) {
-    let (journal, program) = (Journal::new(keep), sandbox::program());
+    let (tracer, program) = (Tracer::new(keep), sandbox::program());
     let evidence = program
         .as_ref()
         .ok_or_else(|| "real processes run only in the sandbox of `chaos run`".to_owned())
-        .and_then(|program| test(setup, program, &journal))
+        .and_then(|program| test(setup, program, &tracer))
         .unwrap_or_else(|reason| Evidence::of(Err(reason), None));
     let transcript = Transcript {
-        recording: journal.recording(),
-        log: journal.log(),
+        recording: tracer.recording(),
+        log: tracer.log(),
         simulated: Duration::ZERO,
         cpu: cpu_time().unwrap_or_default(),
         program: program.map(|program| program.to_string()),
@@ -102,7 +102,7 @@ pub(crate) fn perform(setup: &Setup<'_>, keep: Keep) -> (Evidence, Transcript) {
 }
 
 /// Performs the phases of a run. An error is a failure of the harness.
-fn test(setup: &Setup<'_>, program: &Program, journal: &Journal) -> Result<Evidence, String> {
+fn test(setup: &Setup<'_>, program: &Program, tracer: &Tracer) -> Result<Evidence, String> {
     // The clients share one thread, as in a simulation. This thread injects the faults.
     let tokio = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -110,15 +110,15 @@ fn test(setup: &Setup<'_>, program: &Program, journal: &Journal) -> Result<Evide
         .build()
         .map_err(|error| format!("tokio does not start: {error}"))?;
     let _entered = tokio.enter();
-    let mut cluster = Cluster::new(setup, program, journal)?;
+    let mut cluster = Cluster::new(setup, program, tracer)?;
     let mut evidence = if let Err(reason) = cluster.form() {
         Evidence::unformed(&reason)
     } else {
-        let (time, heal, asked_since) = (setup.scenario.time, Heal::default(), journal.now());
+        let (time, heal, asked_since) = (setup.scenario.time, Heal::default(), tracer.now());
         let mut history = clients::start(&mut cluster, setup, program, heal.clone());
         let injected = disturb(&mut cluster, setup);
         cluster.heal();
-        let healed_at = journal.now();
+        let healed_at = tracer.now();
         heal.announce();
         let history = cluster.until(time.clients_end_within(), || history.try_recv().ok());
         let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
@@ -132,7 +132,7 @@ fn test(setup: &Setup<'_>, program: &Program, journal: &Journal) -> Result<Evide
     };
     cluster.finish()?;
     evidence.is_etcd = program.is_etcd();
-    journal.add_to(&mut evidence);
+    tracer.add_to(&mut evidence);
     Ok(evidence)
 }
 

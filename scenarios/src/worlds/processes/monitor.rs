@@ -19,7 +19,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::trace::Place;
 use tonic::{Code, Request, Status};
 
-use super::journal::{Journal, lock};
+use super::tracer::{Tracer, lock};
 use crate::clients::etcd::{PASSWORDS, ROOT};
 
 /// The time between two status requests to a node.
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// What each node has last said about itself. All clones share it.
 #[derive(Clone)]
 pub(super) struct Monitor {
-    journal: Journal,
+    tracer: Tracer,
     nodes: Arc<Mutex<BTreeMap<HostId, Seen>>>,
 }
 
@@ -57,9 +57,9 @@ fn channel(host: HostId) -> Channel {
 
 impl Monitor {
     /// Polls these nodes until the run ends, and writes changes of leaders to the trace.
-    pub(super) fn start(nodes: &[HostId], journal: &Journal) -> Self {
+    pub(super) fn start(nodes: &[HostId], tracer: &Tracer) -> Self {
         let monitor = Self {
-            journal: journal.clone(),
+            tracer: tracer.clone(),
             nodes: Arc::default(),
         };
         for host in nodes {
@@ -85,7 +85,7 @@ impl Monitor {
         let mut client = MaintenanceClient::new(channel(leader));
         client.move_leader(request).await.ok()?;
         let place = Place::Host(heir);
-        self.journal.count(place, "asked-to-lead", String::new());
+        self.tracer.count(place, "asked-to-lead", String::new());
         Some(())
     }
 
@@ -143,10 +143,8 @@ impl Monitor {
         let led = self.seen(host, |seen| std::mem::replace(&mut seen.leads, leads));
         match leads {
             _ if leads == led => {}
-            Some(term) => self
-                .journal
-                .tell(host, "led", format!("{{ term: {term} }}")),
-            None => self.journal.tell(host, "deposed", String::new()),
+            Some(term) => self.tracer.tell(host, "led", format!("{{ term: {term} }}")),
+            None => self.tracer.tell(host, "deposed", String::new()),
         }
         Ok(())
     }

@@ -20,8 +20,8 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
-use super::journal::lock;
 use super::network::PEER_PORT;
+use super::tracer::lock;
 
 /// The most bytes of one read.
 const CHUNK_BYTES: usize = 16 << 10;

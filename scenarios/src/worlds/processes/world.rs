@@ -12,10 +12,10 @@ use quorate_sim::trace::Place;
 use quorate_sim::world::{ImageId, Later, Outcome, PauseId, World};
 
 use super::Program;
-use super::journal::Journal;
 use super::machine::{End, Machine};
 use super::network::Network;
 use super::sandbox::{ROOT, furnish};
+use super::tracer::Tracer;
 
 /// How long a node stays down after it has ended by itself, as under a service manager.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const BROKEN: Outcome = Outcome::Skipped("the harness has failed");
 
 pub(super) struct ProcessWorld {
     pub(super) program: Program,
-    pub(super) journal: Journal,
+    pub(super) tracer: Tracer,
     network: Network,
     machines: BTreeMap<HostId, Machine>,
     /// The actions that are due later, with their times.
@@ -39,16 +39,16 @@ impl ProcessWorld {
     /// Creates the machines and links of a run with these kinds of faults. No process runs yet.
     pub(super) fn new(
         program: &Program,
-        journal: &Journal,
+        tracer: &Tracer,
         nodes: &[HostId],
         kinds: &[Kind],
         seed: Seed,
     ) -> Result<Self, String> {
         furnish()?;
-        let machine = |host: &HostId| Ok((*host, Machine::new(*host, journal)?));
+        let machine = |host: &HostId| Ok((*host, Machine::new(*host, tracer)?));
         Ok(Self {
             program: program.clone(),
-            journal: journal.clone(),
+            tracer: tracer.clone(),
             network: Network::new(nodes, kinds, seed)?,
             machines: nodes.iter().map(machine).collect::<Result<_, String>>()?,
             agenda: Vec::new(),
@@ -83,7 +83,7 @@ impl ProcessWorld {
 
     /// Carries out what is due, and notices the processes that have ended.
     pub(super) fn tick(&mut self) {
-        let now = self.journal.now();
+        let now = self.tracer.now();
         let due = Vec::from_iter(self.agenda.extract_if(.., |(at, _)| *at <= now));
         for (_, action) in due {
             self.carry_out(action);
@@ -92,7 +92,7 @@ impl ProcessWorld {
             let Some(end) = self.machine(host).and_then(Machine::ended) else {
                 continue;
             };
-            self.journal.tell(host, "exit", String::new());
+            self.tracer.tell(host, "exit", String::new());
             match end {
                 End::Stopped => {
                     self.count(Place::Host(host), "restarted", String::new());
@@ -101,7 +101,7 @@ impl ProcessWorld {
                 }
                 End::Unexplained(how) if !self.program.is_etcd() => {
                     let reason = format!("{host} ended by itself with {how}");
-                    self.journal.breach(host, reason);
+                    self.tracer.breach(host, reason);
                 }
                 End::Unexplained(_) | End::Excused => {}
             }
@@ -117,11 +117,11 @@ impl ProcessWorld {
             .map(|(at, _)| *at)
     }
 
-    /// Copies the counts of the filter and the relay into the journal.
+    /// Copies the counts of the filter and the relay into the tracer.
     pub(super) fn count_packets(&mut self) {
         let counted = self.network.struck().map(|struck| {
             for (name, times) in struck {
-                self.journal.set_count(name, times);
+                self.tracer.set_count(name, times);
             }
         });
         self.outcome(counted);
@@ -147,7 +147,7 @@ impl ProcessWorld {
     }
 
     fn record(&self, host: HostId, kind: &'static str) {
-        self.journal.record(Place::Host(host), kind, String::new());
+        self.tracer.record(Place::Host(host), kind, String::new());
     }
 
     fn outcome(&mut self, result: Result<(), String>) -> Outcome {
@@ -219,12 +219,12 @@ impl World for ProcessWorld {
             self.relieve(host, |_| true);
         }
         let removed = self.network.remove(|_| true);
-        self.journal.record(Place::World, "heal", String::new());
+        self.tracer.record(Place::World, "heal", String::new());
         self.outcome(removed)
     }
 
     fn later(&mut self, delay: Duration, what: Later) {
-        let due = self.journal.now() + delay;
+        let due = self.tracer.now() + delay;
         // Copies take time. A node that was rolled back before the others would catch up again.
         if matches!(what, Later::PutBack(..)) {
             let earlier = self
@@ -237,7 +237,7 @@ impl World for ProcessWorld {
     }
 
     fn count(&mut self, place: Place, fault: &'static str, detail: String) {
-        self.journal.count(place, fault, detail);
+        self.tracer.count(place, fault, detail);
     }
 
     fn cut(&mut self, rules: Vec<Rule>) -> (Outcome, Vec<RuleId>) {
@@ -245,7 +245,7 @@ impl World for ProcessWorld {
             return (Outcome::Skipped("cuts no link"), Vec::new());
         };
         let (kind, detail) = (first.effect.name(), format!("{rules:?}"));
-        self.journal.record(Place::World, kind, detail);
+        self.tracer.record(Place::World, kind, detail);
         match self.network.add(rules) {
             Ok(numbers) => (Outcome::Installed, numbers),
             Err(reason) => (self.outcome(Err(reason)), Vec::new()),
@@ -255,7 +255,7 @@ impl World for ProcessWorld {
     fn mend(&mut self, rules: &[RuleId]) -> Outcome {
         let removed = self.network.remove(|number| rules.contains(number));
         let detail = rules.len().to_string();
-        self.journal.record(Place::World, "mend", detail);
+        self.tracer.record(Place::World, "mend", detail);
         self.outcome(removed)
     }
 
@@ -282,7 +282,7 @@ impl World for ProcessWorld {
 
     fn end_disk_impairment(&mut self, host: HostId, impairment: ImpairmentId) -> Outcome {
         let detail = format!("{impairment:?}");
-        self.journal.record(Place::Host(host), "disk-over", detail);
+        self.tracer.record(Place::Host(host), "disk-over", detail);
         self.relieve(host, |number| number == impairment)
     }
 

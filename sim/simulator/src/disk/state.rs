@@ -127,9 +127,9 @@ impl State {
 
     /// Changes the condition of the disk.
     pub(super) fn alter<T>(&mut self, change: impl FnOnce(&mut Condition) -> T) -> T {
-        let answer = change(&mut self.condition);
+        let result = change(&mut self.condition);
         (self.speed, self.capacity, self.faults) = self.condition.present();
-        answer
+        result
     }
 
     pub(super) fn count(&mut self, fault: DiskFault) {

@@ -276,15 +276,15 @@ impl Connection {
         Ok(Some(WINDOW - flow.in_flight))
     }
 
-    /// Writes `bytes`, for which there is room. `answers` says whether the peer's machine is up and
-    /// reachable. Such a machine responds to a segment of an unknown connection with a reset.
+    /// Writes `bytes`, for which there is room. `responds` says whether the peer's machine is up
+    /// and reachable. Such a machine responds to a segment of an unknown connection with a reset.
     pub(super) fn write(
         &self,
         side: Side,
         bytes: &[u8],
         now: Duration,
         verdict: Verdict,
-        answers: bool,
+        responds: bool,
         wake_after: WakeAfter,
     ) {
         let mut state = self.state();
@@ -304,7 +304,7 @@ impl Connection {
         let flow = &mut state.flows[side.index()];
         flow.in_flight += bytes.len();
         if !heard {
-            if answers {
+            if responds {
                 state.resets[side.index()].get_or_insert(now + delay * 2);
                 state.flows[side.peer().index()].wake_reader();
             }
@@ -365,7 +365,7 @@ impl Connection {
 
     /// The machine of `side` has its power again. The machine responds to retransmitted data with a
     /// reset, if its peer waits for an acknowledgement.
-    pub(super) fn answer(&self, side: Side, now: Duration) {
+    pub(super) fn respond(&self, side: Side, now: Duration) {
         let mut state = self.state();
         let waits = state.flows[side.peer().index()].in_flight > 0;
         if state.ends[side.index()] == End::Gone && waits && !state.silent {

@@ -210,7 +210,7 @@ impl Network {
         for connection in self.of(host) {
             connection
                 .sides_on(host)
-                .for_each(|side| connection.answer(side, now));
+                .for_each(|side| connection.respond(side, now));
         }
     }
 
@@ -289,9 +289,9 @@ impl Network {
         let Inner { rules, rng, .. } = &mut *inner;
         let verdict = rules.verdict(from, to, rng);
         let reachable = !rules.is_blocked(from, to) && !rules.is_blocked(to, from);
-        let answers = reachable && !inner.is_dark(to);
+        let responds = reachable && !inner.is_dark(to);
         drop(inner);
-        connection.write(side, bytes, now, verdict, answers, wake_after);
+        connection.write(side, bytes, now, verdict, responds, wake_after);
     }
 
     fn shut(&self, connection: &Connection, side: Side, now: Duration) {

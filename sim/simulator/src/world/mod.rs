@@ -9,7 +9,7 @@ mod simulated;
 
 use std::time::Duration;
 
-pub use self::simulated::{Answer, Program, SimulatedWorld, simulate, simulate_with};
+pub use self::simulated::{Pending, Program, SimulatedWorld, simulate, simulate_with};
 
 use crate::clock::{ClockImpairment, ClockImpairmentId};
 use crate::disk::{CrashMode, Impairment, ImpairmentId};

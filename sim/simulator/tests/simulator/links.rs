@@ -14,7 +14,7 @@ use quorate_simulator::net::{Effect, Rule, groups};
 use quorate_simulator::runtime::{self, Stream};
 use quorate_simulator::seed::Seed;
 use quorate_simulator::trace::Keep;
-use quorate_simulator::world::{Answer, Later, SimulatedTime, SimulatedWorld, World, simulate};
+use quorate_simulator::world::{Later, Pending, SimulatedTime, SimulatedWorld, World, simulate};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const ONE: HostId = HostId::new(1);
@@ -172,8 +172,8 @@ trait Told: World + SimulatedTime {
     fn sim_network(&self) -> quorate_simulator::net::Network;
     fn sim_machine(&self, host: HostId) -> Arc<quorate_simulator::machine::Machine>;
     fn count_up(&mut self, host: HostId, every: Duration) -> Arc<AtomicU64>;
-    fn write_files(&mut self, host: HostId) -> Answer<()>;
-    fn panic_on(&mut self, host: HostId) -> Answer<()>;
+    fn write_files(&mut self, host: HostId) -> Pending<()>;
+    fn panic_on(&mut self, host: HostId) -> Pending<()>;
 }
 
 impl<E: Engine> Told for SimulatedWorld<E> {
@@ -208,7 +208,7 @@ impl<E: Engine> Told for SimulatedWorld<E> {
         count
     }
 
-    fn write_files(&mut self, host: HostId) -> Answer<()> {
+    fn write_files(&mut self, host: HostId) -> Pending<()> {
         use quorate_simulator::runtime::Access;
         self.spawn(host, async move {
             let disk = runtime::disk();
@@ -226,7 +226,7 @@ impl<E: Engine> Told for SimulatedWorld<E> {
         })
     }
 
-    fn panic_on(&mut self, host: HostId) -> Answer<()> {
+    fn panic_on(&mut self, host: HostId) -> Pending<()> {
         self.spawn(host, async { panic!("planted") })
     }
 }
@@ -283,7 +283,7 @@ fn one_way_cut_swallows_only_the_answers(world: &mut dyn Told) {
     world.mend(&rules);
     assert!(
         world.until_done(&client, 4),
-        "the answer was on its way before the pause"
+        "the response was on its way before the pause"
     );
 }
 

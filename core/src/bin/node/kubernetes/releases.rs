@@ -36,9 +36,9 @@ pub(crate) struct Download {
 /// A program that a download provides.
 #[derive(Debug)]
 pub(crate) struct Program {
-    /// Its path in the archive, or the name of the downloaded file.
+    /// The program's path in the archive, or the name of the downloaded file.
     pub(crate) source: String,
-    /// Its path in the directory of the programs.
+    /// The program's path in the directory of the programs.
     pub(crate) installed: String,
 }
 

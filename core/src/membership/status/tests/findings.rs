@@ -1,4 +1,4 @@
-//! Each kind of trouble is found from its threshold on, and not before.
+//! Each kind of problem is found from its threshold on, and not before.
 
 use super::status;
 use crate::membership::findings::{Kind, LeaderFacts, find};

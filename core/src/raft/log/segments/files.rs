@@ -196,7 +196,7 @@ impl Segments {
     /// Makes the segment of this number out of a spare, or out of a new file.
     fn add(&self, number: u64, spares: &mut BTreeSet<u64>) -> Result<Arc<Segment>, DatabaseError> {
         let spare = self.path(LogFile::Spare(spares.pop_last().unwrap_or(number)));
-        // The first error says more than one of the cleanup.
+        // Return the first error, not the cleanup's.
         let header = self.fill(&spare, number);
         let header = header.inspect_err(|_| drop(self.disk.remove(&spare)));
         let header = header.map_err(failed(&spare))?;

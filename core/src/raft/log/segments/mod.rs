@@ -2,7 +2,7 @@
 //!
 //! This module is synchronous and implements no trait of openraft. The log is a sequence of records
 //! in *segments*. A segment is filled with zeros before its first use and recycled afterwards, so
-//! an fsync writes no metadata. One call of [`Journal::write`] is one *batch*: one write and one
+//! an fsync writes no metadata. One call of [`SegmentLog::write`] is one *batch*: one write and one
 //! fsync, whatever the number of steps in it. [`super`] decides what goes together.
 //!
 //! * A batch begins in a block of its own, so a torn write cannot harm an earlier batch.
@@ -10,7 +10,7 @@
 //!   log can tell a torn last batch, which it drops, from earlier damage, which it refuses.
 //! * A segment begins with everything but the entries, so the segments before it may go when their
 //!   entries are purged.
-//! * After a failed fsync the page cache shows bytes that the disk never got. So a journal refuses
+//! * After a failed fsync the page cache shows bytes that the disk never got. So a log refuses
 //!   every write after an error, and the next one writes the last batch again before it trusts it.
 //!
 //! | file | what it holds |
@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::files::{Segment, Segments};
 use self::format::{Position, Record};
 use self::index::Index;
-pub use self::reader::{Inspection, JournalReader};
+pub use self::reader::{Inspection, SegmentReader};
 use self::replay::Damage;
 use crate::ids::NodeId;
 use crate::raft::types::{Entry, LogId, Vote};
@@ -112,7 +112,7 @@ pub struct Contents {
 }
 
 /// The writing half.
-pub struct Journal {
+pub struct SegmentLog {
     segments: Arc<Segments>,
     index: Arc<Mutex<Index>>,
     /// The segment that holds the last batch.
@@ -122,7 +122,7 @@ pub struct Journal {
     registration: Arc<Registration>,
 }
 
-impl Journal {
+impl SegmentLog {
     /// Opens the log of the node `owner`. The returned contents are durable.
     ///
     /// # Errors
@@ -154,20 +154,20 @@ impl Journal {
         segments.sync(&current)?;
         segments.sync_names()?;
         let contents = replayed.index.contents();
-        let journal = Self {
+        let segment_log = Self {
             segments: Arc::new(segments),
             index: Arc::new(Mutex::new(replayed.index)),
             current,
             end: at.plus(batch.len()),
             registration,
         };
-        Ok((journal, contents))
+        Ok((segment_log, contents))
     }
 
     /// A reader that sees each batch from its fsync on.
     #[must_use]
-    pub fn reader(&self) -> JournalReader {
-        JournalReader::new(Arc::clone(&self.segments), Arc::clone(&self.index))
+    pub fn reader(&self) -> SegmentReader {
+        SegmentReader::new(Arc::clone(&self.segments), Arc::clone(&self.index))
     }
 
     /// Writes `steps` in order, and `piggyback`, as one batch. All of it is durable when this
@@ -259,7 +259,7 @@ impl Recycling {
     /// Does the work. On a full disk it stays due.
     ///
     /// # Errors
-    /// When the disk fails. The [`Journal`] then refuses every further write.
+    /// When the disk fails. The [`SegmentLog`] then refuses every further write.
     pub fn run(self) -> Result<(), DatabaseError> {
         self.registration.check_writable()?;
         let retired = self.segments.retire(self.first_needed);

@@ -15,7 +15,7 @@ use crate::runtime::Disk;
 use crate::storage::sqlite::DatabaseError;
 
 /// The reading half. It checks each record again, so a flipped bit is never another command.
-pub struct JournalReader {
+pub struct SegmentReader {
     segments: Arc<Segments>,
     index: Arc<Mutex<Index>>,
 }
@@ -27,7 +27,7 @@ struct Run {
     entries: Vec<(u64, Extent)>,
 }
 
-impl JournalReader {
+impl SegmentReader {
     pub(super) fn new(segments: Arc<Segments>, index: Arc<Mutex<Index>>) -> Self {
         Self { segments, index }
     }
@@ -87,7 +87,7 @@ pub struct Inspection {
     /// The contents. After damage the last id is that of the last part.
     pub contents: Contents,
     /// The entries between the damaged places, oldest part first. An intact log has one part.
-    pub parts: Vec<JournalReader>,
+    pub parts: Vec<SegmentReader>,
     /// Why a node would refuse this log.
     pub damage: Option<DatabaseError>,
 }
@@ -100,7 +100,7 @@ impl Inspection {
     pub fn of(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, DatabaseError> {
         let (segments, replayed) = Segments::read(disk, directory)?;
         let segments = Arc::new(segments);
-        let reader = |index| JournalReader::new(Arc::clone(&segments), Arc::new(Mutex::new(index)));
+        let reader = |index| SegmentReader::new(Arc::clone(&segments), Arc::new(Mutex::new(index)));
         let contents = replayed.index.contents();
         let parts = replayed.earlier.into_iter().chain([replayed.index]);
         Ok(Self {

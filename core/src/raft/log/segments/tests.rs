@@ -1,4 +1,4 @@
-//! Tests on a real disk. `sim/tests/suite/journal.rs` has those with a disk that fails.
+//! Tests on a real disk. `sim/tests/suite/log.rs` has those with a disk that fails.
 
 use std::ops::Range;
 use std::path::Path;
@@ -15,8 +15,8 @@ use crate::storage::file_names::LogFile;
 
 const ME: NodeId = NodeId(1);
 
-fn open(directory: &Path, mode: OpenMode) -> Result<(Journal, Contents), DatabaseError> {
-    Journal::open(
+fn open(directory: &Path, mode: OpenMode) -> Result<(SegmentLog, Contents), DatabaseError> {
+    SegmentLog::open(
         Arc::new(StdDisk),
         &Databases::new(directory, None),
         mode,
@@ -25,7 +25,7 @@ fn open(directory: &Path, mode: OpenMode) -> Result<(Journal, Contents), Databas
 }
 
 /// A new log of the node 1.
-pub(in crate::raft) fn create(databases: &Databases) -> Journal {
+pub(in crate::raft) fn create(databases: &Databases) -> SegmentLog {
     let opened = open(databases.directory(), OpenMode::CreateIfMissing);
     opened.unwrap().0
 }
@@ -59,10 +59,10 @@ fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
     names.map(read).collect()
 }
 
-fn new_log() -> (tempfile::TempDir, Journal) {
+fn new_log() -> (tempfile::TempDir, SegmentLog) {
     let directory = tempfile::tempdir().unwrap();
-    let journal = create(&Databases::new(directory.path(), None));
-    (directory, journal)
+    let segment_log = create(&Databases::new(directory.path(), None));
+    (directory, segment_log)
 }
 
 fn entry(term: u64, index: u64) -> Entry {
@@ -80,9 +80,9 @@ fn entries(term: u64, range: Range<u64>) -> Step {
     Step::Append(range.map(|index| entry(term, index)).collect())
 }
 
-fn write(journal: &mut Journal, steps: &[Step]) {
-    journal.write(steps, &Piggyback::default()).unwrap();
-    if let Some(recycling) = journal.recycling() {
+fn write(segment_log: &mut SegmentLog, steps: &[Step]) {
+    segment_log.write(steps, &Piggyback::default()).unwrap();
+    if let Some(recycling) = segment_log.recycling() {
         recycling.run().unwrap();
     }
 }
@@ -188,79 +188,79 @@ fn two_torn_batches_never_add_up_to_a_third() {
 
 #[test]
 fn opening_finds_everything_that_was_written_also_after_its_segment_is_recycled() {
-    let (directory, mut journal) = new_log();
+    let (directory, mut segment_log) = new_log();
     let piggyback = Piggyback {
         committed: Some(log_id(1, 5)),
         peer_positions: vec![(NodeId(u64::MAX), POSITION)],
     };
     let vote = Vote::new_committed(2, NodeId(1));
     let steps = [entries(1, 1..9), Step::Vote(vote), Step::TruncateFrom(8)];
-    journal.write(&steps, &piggyback).unwrap();
+    segment_log.write(&steps, &piggyback).unwrap();
     let mut most_files = 0;
     for index in 8..390 {
         let purge = Step::PurgeTo(log_id(1, index - 4));
-        write(&mut journal, &[entries(1, index..index + 1), purge]);
+        write(&mut segment_log, &[entries(1, index..index + 1), purge]);
         most_files = most_files.max(StdDisk.list(directory.path()).unwrap().len() - 1);
     }
-    assert!(journal.end.segment > 5);
+    assert!(segment_log.end.segment > 5);
     assert_eq!(most_files, 2, "two files take turns");
     let names = || StdDisk.list(directory.path()).unwrap().concat();
     assert!(names().contains("spare"), "{}", names());
-    write(&mut journal, &[Step::GiveBack]);
+    write(&mut segment_log, &[Step::GiveBack]);
     assert!(!names().contains("spare"), "{}", names());
-    drop(journal);
-    let (journal, contents) = open(directory.path(), OpenMode::MustExist).unwrap();
+    drop(segment_log);
+    let (segment_log, contents) = open(directory.path(), OpenMode::MustExist).unwrap();
     assert_eq!(contents.vote, Some(vote));
     assert_eq!(contents.last, Some(log_id(1, 389)));
     assert_eq!(contents.purged, Some(log_id(1, 385)));
     assert_eq!(contents.committed, Some(log_id(1, 5)));
     assert_eq!(contents.peer_positions, [(NodeId(u64::MAX), POSITION)]);
     let expected: Vec<_> = (386..390).map(|index| entry(1, index)).collect();
-    let read = journal.reader().read(0..1000, usize::MAX);
+    let read = segment_log.reader().read(0..1000, usize::MAX);
     assert_eq!(read.unwrap(), expected);
 }
 
 #[test]
 fn bytes_count_padding_and_batches_that_have_extended_their_segment() {
-    let (directory, mut journal) = new_log();
+    let (directory, mut segment_log) = new_log();
     let bytes = || inspect(directory.path()).contents.bytes;
     for index in 0..3 {
-        write(&mut journal, &[entries(1, index..index + 1)]);
+        write(&mut segment_log, &[entries(1, index..index + 1)]);
     }
     assert_eq!(bytes() / 4096, 2);
     for index in 3..6 {
         let mut large = entry(1, index);
         large.payload.command = Some(vec![1; 1 << 20].into());
-        write(&mut journal, &[Step::Append(vec![large])]);
+        write(&mut segment_log, &[Step::Append(vec![large])]);
     }
     assert_eq!(bytes() >> 20, 3);
 }
 
 #[test]
 fn committed_is_never_beyond_the_log() {
-    let (directory, mut journal) = new_log();
+    let (directory, mut segment_log) = new_log();
     let piggyback = Piggyback {
         committed: Some(log_id(1, 9)),
         peer_positions: vec![],
     };
-    journal.write(&[entries(1, 1..4)], &piggyback).unwrap();
+    segment_log.write(&[entries(1, 1..4)], &piggyback).unwrap();
     let committed = inspect(directory.path()).contents.committed;
     assert_eq!(committed, Some(log_id(1, 3)));
 }
 
 #[test]
 fn a_flipped_bit_is_an_error_and_the_entries_around_it_can_be_salvaged() {
-    let (directory, mut journal) = new_log();
+    let (directory, mut segment_log) = new_log();
     for index in 1..5 {
-        write(&mut journal, &[entries(1, index..index + 1)]);
+        write(&mut segment_log, &[entries(1, index..index + 1)]);
     }
     flip(directory.path(), b"command 2.");
-    let error = journal.reader().read(1..5, usize::MAX).unwrap_err();
+    let error = segment_log.reader().read(1..5, usize::MAX).unwrap_err();
     let error = error.to_string();
     assert!(error.contains("entry 2 fails its checksum"), "{error}");
     let Inspection { parts, damage, .. } = inspect(directory.path());
     assert!(matches!(damage, Some(DatabaseError::Corrupt { .. })));
-    let read = |part: &JournalReader| part.read(0..9, usize::MAX).unwrap();
+    let read = |part: &SegmentReader| part.read(0..9, usize::MAX).unwrap();
     let parts: Vec<_> = parts.iter().map(read).collect();
     assert_eq!(parts, [vec![entry(1, 1)], vec![entry(1, 3), entry(1, 4)]]);
 }
@@ -268,28 +268,28 @@ fn a_flipped_bit_is_an_error_and_the_entries_around_it_can_be_salvaged() {
 #[test]
 fn an_index_is_never_written_over_or_skipped() {
     for index in [2, 4] {
-        let (directory, mut journal) = new_log();
-        write(&mut journal, &[entries(1, 1..3)]);
-        let refused = journal.write(&[entries(2, index..5)], &Piggyback::default());
+        let (directory, mut segment_log) = new_log();
+        write(&mut segment_log, &[entries(1, 1..3)]);
+        let refused = segment_log.write(&[entries(2, index..5)], &Piggyback::default());
         assert!(refused.is_err());
-        let (mut journal, _) = open(directory.path(), OpenMode::MustExist).unwrap();
-        write(&mut journal, &[Step::TruncateFrom(2), entries(2, 2..3)]);
+        let (mut segment_log, _) = open(directory.path(), OpenMode::MustExist).unwrap();
+        write(&mut segment_log, &[Step::TruncateFrom(2), entries(2, 2..3)]);
     }
 }
 
 #[test]
 fn a_read_is_bounded_and_yields_at_least_one() {
-    let (_directory, mut journal) = new_log();
-    write(&mut journal, &[entries(1, 1..9)]);
-    assert_eq!(journal.reader().read(1..9, 1).unwrap().len(), 1);
-    assert_eq!(journal.reader().read(1..9, 120).unwrap().len(), 3);
+    let (_directory, mut segment_log) = new_log();
+    write(&mut segment_log, &[entries(1, 1..9)]);
+    assert_eq!(segment_log.reader().read(1..9, 1).unwrap().len(), 1);
+    assert_eq!(segment_log.reader().read(1..9, 120).unwrap().len(), 3);
 }
 
 #[test]
 fn a_log_has_one_writer_and_one_owner() {
     let directory = tempfile::tempdir().unwrap();
     let databases = Databases::new(directory.path(), None);
-    let open = |mode, node| Journal::open(Arc::new(StdDisk), &databases, mode, node);
+    let open = |mode, node| SegmentLog::open(Arc::new(StdDisk), &databases, mode, node);
     let refusal = |node| open(OpenMode::MustExist, node).err().unwrap().to_string();
     assert!(refusal(ME).contains("log.head: there is no such file"));
     let first = open(OpenMode::CreateIfMissing, ME).unwrap();
@@ -303,10 +303,10 @@ fn any_file_that_is_missing_cut_swapped_or_noise_is_refused_by_name_and_left_as_
     let [(ours, our_files), (_theirs, their_files)] = [ME, NodeId(2)].map(|node| {
         let directory = tempfile::tempdir().unwrap();
         let place = Databases::new(directory.path(), None);
-        let opened = Journal::open(Arc::new(StdDisk), &place, OpenMode::CreateIfMissing, node);
-        let (mut journal, _) = opened.unwrap();
+        let opened = SegmentLog::open(Arc::new(StdDisk), &place, OpenMode::CreateIfMissing, node);
+        let (mut segment_log, _) = opened.unwrap();
         for index in 0..100 {
-            write(&mut journal, &[entries(1, index..index + 1)]);
+            write(&mut segment_log, &[entries(1, index..index + 1)]);
         }
         let files = files(directory.path());
         (directory, files)

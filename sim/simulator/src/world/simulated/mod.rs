@@ -187,9 +187,9 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         &self.network
     }
 
-    /// The observer, which has witnessed all events so far.
+    /// The observer, which has observed all events so far.
     #[must_use]
-    pub fn witness(&self) -> &O {
+    pub fn observer(&self) -> &O {
         &self.observer
     }
 
@@ -250,9 +250,9 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         &self,
         host: HostId,
         task: impl Future<Output = T> + Send + 'static,
-    ) -> Answer<T> {
-        let answer = Answer::awaited();
-        let told = answer.clone();
+    ) -> Pending<T> {
+        let result = Pending::awaited();
+        let told = result.clone();
         let task: MachineTask = Box::pin(async move {
             told.give(task.await);
         });
@@ -264,7 +264,7 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             // The receiver lives as long as the process.
             let _ = running.tasks.send(task);
         }
-        answer
+        result
     }
 
     /// Lets the world run until `condition` returns a value, but no longer than `bound`.
@@ -292,8 +292,8 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         bound: Duration,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let answer = self.spawn(host, task);
-        self.until(bound, |_| answer.take())
+        let result = self.spawn(host, task);
+        self.until(bound, |_| result.take())
     }
 
     /// Cuts the power of a machine and starts it over an older image of its disk. The disk then
@@ -450,11 +450,11 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
 }
 
 /// The future result of a task on a machine.
-pub struct Answer<T> {
+pub struct Pending<T> {
     value: Arc<Mutex<Option<T>>>,
 }
 
-impl<T> Clone for Answer<T> {
+impl<T> Clone for Pending<T> {
     fn clone(&self) -> Self {
         Self {
             value: Arc::clone(&self.value),
@@ -462,7 +462,7 @@ impl<T> Clone for Answer<T> {
     }
 }
 
-impl<T> Answer<T> {
+impl<T> Pending<T> {
     /// A result that another task will [give](Self::give).
     #[must_use]
     pub fn awaited() -> Self {
@@ -483,12 +483,12 @@ impl<T> Answer<T> {
     }
 }
 
-impl<T> fmt::Debug for Answer<T> {
+impl<T> fmt::Debug for Pending<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if guard(&self.value).is_some() {
-            "Answer(there)"
+            "Pending(there)"
         } else {
-            "Answer(awaited)"
+            "Pending(awaited)"
         })
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct View {
 #[derive(Debug, PartialEq, Serialize)]
 struct Voters {
     total: usize,
-    answering: usize,
+    responding: usize,
     needed: usize,
 }
 
@@ -63,14 +63,14 @@ impl View {
         let voters = || nodes.iter().filter(|node| node.role == "voter");
         let counted = Voters {
             total: voters().count(),
-            answering: voters().filter(|node| node.state.is_well()).count(),
+            responding: voters().filter(|node| node.state.is_well()).count(),
             needed: voters().count() / 2 + 1,
         };
         let leader = nodes.iter().find(|node| node.state == State::Leads);
         Self {
             cluster,
             leader: leader.map(|node| node.id.clone()),
-            survives: counted.answering.checked_sub(counted.needed),
+            survives: counted.responding.checked_sub(counted.needed),
             voters: counted,
             nodes,
         }
@@ -93,12 +93,12 @@ impl View {
         };
         let Voters {
             total,
-            answering,
+            responding,
             needed,
         } = self.voters;
         let cluster = self.cluster.as_deref().unwrap_or("unknown");
         line(format_args!(
-            "cluster {cluster}: {answering} of {total} voters answer, {needed} are needed"
+            "cluster {cluster}: {responding} of {total} voters answer, {needed} are needed"
         ));
         match self.survives {
             None => line(format_args!("NO QUORUM: nothing can be written")),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate::ids::NodeId;
-use quorate::raft::log::segments::{Journal, PeerPosition, Piggyback, Recycling, Step};
+use quorate::raft::log::segments::{PeerPosition, Piggyback, Recycling, SegmentLog, Step};
 use quorate::raft::types::{Entry, LogId, Payload, Vote, log_id};
 use quorate::runtime::{Disk as _, Open, buggify};
 use quorate::storage::sqlite::{DatabaseError, Databases, OpenMode};
@@ -111,12 +111,12 @@ impl Life {
     /// Opens the log, compares it with the model, and writes `batches`.
     fn process(&mut self, batches: usize) -> Result<(), End> {
         let (disk, place) = (Arc::new(self.disk.mount()), Databases::new("/data", None));
-        let (mut journal, contents) = Journal::open(disk, &place, self.mode, NodeId(1))?;
+        let (mut segment_log, contents) = SegmentLog::open(disk, &place, self.mode, NodeId(1))?;
         self.mode = OpenMode::MustExist;
         let found = Model {
             vote: contents.vote,
             purged: contents.purged,
-            entries: journal.reader().read(0..u64::MAX, usize::MAX)?,
+            entries: segment_log.reader().read(0..u64::MAX, usize::MAX)?,
             peers: contents.peer_positions,
         };
         if found != self.promised && self.attempted.as_ref() != Some(&found) {
@@ -125,12 +125,12 @@ impl Life {
         // A node acknowledges what it finds, so that is a promise too.
         (self.promised, self.attempted) = (found, None);
         for _ in 0..batches {
-            self.batch(&mut journal)?;
+            self.batch(&mut segment_log)?;
         }
         Ok(())
     }
 
-    fn batch(&mut self, journal: &mut Journal) -> Result<(), End> {
+    fn batch(&mut self, segment_log: &mut SegmentLog) -> Result<(), End> {
         self.term += 1;
         let (mut model, term, rng) = (self.promised.clone(), self.term, &mut self.rng);
         let steps = (0..rng.random_range(1..3)).map(|_| model.step(term, rng));
@@ -141,14 +141,14 @@ impl Life {
             piggyback.peer_positions.clone_from(&model.peers);
         }
         self.attempted = Some(model.clone());
-        let mut written = journal.write(&steps, &piggyback).map(drop);
+        let mut written = segment_log.write(&steps, &piggyback).map(drop);
         if written.is_ok() {
             (self.promised, self.attempted) = (model, None);
-            let recycling = journal.recycling().filter(|_| rng.random_bool(0.3));
+            let recycling = segment_log.recycling().filter(|_| rng.random_bool(0.3));
             written = recycling.map_or(Ok(()), Recycling::run);
         }
         if written.is_err() {
-            let refused = journal.write(&[], &Piggyback::default());
+            let refused = segment_log.write(&[], &Piggyback::default());
             assert!(matches!(refused, Err(DatabaseError::Ended { .. })));
         }
         Ok(written?)
@@ -252,10 +252,10 @@ fn lost_or_misdirected_write_is_refused_if_a_later_batch_arrives() {
         let mut life = Life::new(seed);
         life.works(20).unwrap();
         let (disk, place) = (Arc::new(life.disk.mount()), Databases::new("/data", None));
-        let (mut journal, _) = Journal::open(disk, &place, life.mode, NodeId(1)).unwrap();
+        let (mut segment_log, _) = SegmentLog::open(disk, &place, life.mode, NodeId(1)).unwrap();
         let mut vote = |term| {
             let step = Step::Vote(Vote::new(term, NodeId(1)));
-            journal.write(&[step], &Piggyback::default()).unwrap();
+            segment_log.write(&[step], &Piggyback::default()).unwrap();
         };
         let mut faults = DiskFaults::none();
         match seed % 2 {

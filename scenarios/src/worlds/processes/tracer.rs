@@ -1,4 +1,4 @@
-//! The trace, the counts and the log of a run. All threads write to the same journal.
+//! The trace, the counts and the log of a run. All threads write to the same tracer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,7 @@ const MOST_LINES: usize = 20_000;
 const LONGEST_LINE: usize = 500;
 
 #[derive(Clone)]
-pub(super) struct Journal {
+pub(super) struct Tracer {
     started: Instant,
     trace: Trace,
     notes: Arc<Mutex<Notes>>,
@@ -38,7 +38,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Journal {
+impl Tracer {
     pub(super) fn new(keep: Keep) -> Self {
         Self {
             started: runtime::now(),
@@ -52,7 +52,8 @@ impl Journal {
         runtime::now() - self.started
     }
 
-    /// Adds an event to the trace. [`Lanes`](crate::page::lanes::Lanes) reads its kind and its detail.
+    /// Adds an event to the trace. [`Lanes`](crate::page::lanes::Lanes) reads its kind and its
+    /// detail.
     pub(super) fn record(&self, place: Place, kind: &'static str, detail: String) {
         let detail = Detail::Text(detail);
         self.trace.record(self.now(), place, kind, detail);
