@@ -201,8 +201,7 @@ fn write_if_changed(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// The choice of packages decides the features of the dependencies. To reuse those, a build of
-/// `chaos` chooses as `cargo build --release -p quorate-scenarios` or `cargo test --workspace`
-/// does.
+/// `chaos` chooses like `cargo build --release -p quorate-scenarios` or `cargo test --workspace`.
 fn build_arguments(wanted: &Table) -> Vec<String> {
     let tests = Vec::from_iter(wanted.0.values().filter_map(|bug| bug.test.as_ref()));
     let mut arguments = BTreeSet::from_iter(IS_RELEASE.then(|| "--release".to_owned()));

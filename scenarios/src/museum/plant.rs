@@ -1,6 +1,6 @@
 //! Puts bugs into the text of source files.
 //!
-//! The body of the function around a replacement becomes `if switch { changed body } else { body
+//! The body of the function around a replacement becomes `if switch { changed } else { body
 //! }`. So a replacement may be any piece of text, and several bugs may change the same line. Two
 //! bodies of a function that returns `impl Trait` would differ in type. There, and outside of
 //! functions, the switch encloses only the found text, which has to be an expression.

@@ -89,7 +89,7 @@ fn file_runs_without_compiling_and_overrides_are_repeated() {
     let commands = [
         "run kill.toml --world turmoil",
         // Without its fault the scenario shows nothing.
-        "run kill.toml --nodes 1 --time 500ms --workload clients=2,pause=20ms --bug lease.renewal-ignored",
+        "run kill.toml --nodes 1 --time 500ms --workload clients=2,pause=20ms --bug read.misses-own-write",
         "run smoke --faults pause --time 1s",
     ];
     assert_snapshot!(

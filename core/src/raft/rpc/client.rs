@@ -30,8 +30,8 @@ use crate::raft::log::Log;
 use crate::raft::log::segments::PeerPosition;
 use crate::raft::timing::config::LONGEST_ROUND_TRIP;
 use crate::raft::types::{Entry, Snapshot, Types, Vote, term_of};
-use crate::runtime::{self, Elapsed};
-use crate::runtime::{fails, fault_point};
+use crate::runtime::{self, Elapsed, planted};
+use crate::runtime::{fails, fault_point, planted};
 use crate::state::Applied;
 use crate::transport::Windows;
 
@@ -130,7 +130,7 @@ impl Sender {
     /// heartbeat, and a slower follower would be sent the same entries again and again.
     fn timeout(&self, round_trips: u32) -> Duration {
         let each = self.peers.pace().timing_to(self.target).election().0;
-        if round_trips > 1 && runtime::planted!("bug/append.timeout-ignores-size") {
+        if round_trips > 1 && planted!("bug/append.timeout-ignores-size") {
             return each;
         }
         (each * round_trips).max(LONGEST_ROUND_TRIP)
