@@ -378,13 +378,17 @@ fn the_harness_does_not_import_what_it_judges() {
 /// Cargo rejects an import without a dependency, so the manifests decide.
 #[test]
 fn the_simulator_does_not_depend_on_the_datastore() {
-    let manifests = ["sim/simulator/Cargo.toml", "core/runtime/Cargo.toml"];
+    let manifests = [
+        "sim/simulator/Cargo.toml",
+        "core/runtime/Cargo.toml",
+        "core/vfs/Cargo.toml",
+    ];
     let mut sources = sources();
     sources.retain(|source| manifests.contains(&source.path.as_str()));
     assert_eq!(sources.len(), manifests.len());
     let mut found = Vec::new();
     for source in &sources {
-        let allowed = ["#", "name =", "quorate-runtime"];
+        let allowed = ["#", "name =", "quorate-runtime", "quorate-vfs"];
         let lines = source.lines();
         let lines = lines.filter(|(_, line)| !allowed.iter().any(|start| line.starts_with(start)));
         found.extend(places(source, lines, &["quorate", "path ="]));

@@ -126,12 +126,16 @@ impl Overlay {
         }
     }
 
-    /// Fills `out`, with zeros behind the end of the file. Returns whether the file was long
-    /// enough. SQLite never reads across the border of a database's page.
-    pub(crate) fn read(&self, file: Handle, offset: u64, out: &mut [u8]) -> Result<bool, SqlError> {
-        out.fill(0);
+    /// Fills `out` up to the end of the file, and returns the number of bytes read. SQLite never
+    /// reads across the border of a database's page.
+    pub(crate) fn read(
+        &self,
+        file: Handle,
+        offset: u64,
+        out: &mut [u8],
+    ) -> Result<usize, SqlError> {
         if offset >= self.length(file) {
-            return Ok(false);
+            return Ok(0);
         }
         let page;
         let (source, start) = match file {
@@ -150,7 +154,7 @@ impl Overlay {
         let source = source.get(start as usize..).unwrap_or_default();
         let length = source.len().min(out.len());
         out[..length].copy_from_slice(&source[..length]);
-        Ok(length == out.len())
+        Ok(length)
     }
 
     pub(crate) fn write(

@@ -1,24 +1,14 @@
-//! An open file with SQLite's locks. The VFS does all its work through this safe code.
+//! An open file with SQLite's locks.
 
 use std::sync::Arc;
 
+use quorate_vfs::{LockLevel, OpenMode, Region, SlotRequest, VfsError, VfsFile};
+
 use super::Inner;
 use super::image::{Inode, directory_of};
-use super::lock::{LockLevel, Regions, SLOTS, SlotsHeld, region};
+use super::lock::{SLOTS, SlotsHeld};
 use super::state::{Failure, Generation, Operation, State};
 use crate::sync::guard;
-
-/// How a file is opened.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct OpenMode {
-    /// Whether the file is created if it does not exist.
-    pub(super) create: bool,
-    /// Whether the file is removed when it is closed.
-    pub(super) temporary: bool,
-    /// Whether the first sync of a new file also makes its name durable. SQLite relies on this for
-    /// journals and write-ahead logs, and nothing else makes the name of the database durable.
-    pub(super) sync_name: bool,
-}
 
 /// A file that a process has open.
 pub(super) struct Handle {
@@ -30,8 +20,7 @@ pub(super) struct Handle {
     name_unsynced: bool,
     lock: LockLevel,
     slots: SlotsHeld,
-    /// Keeps the shared memory as long as SQLite may use it, even after the process has ended.
-    mapped: Option<Regions>,
+    is_mapped: bool,
 }
 
 impl Handle {
@@ -69,7 +58,7 @@ impl Handle {
             name_unsynced,
             lock: LockLevel::None,
             slots: SlotsHeld::default(),
-            mapped: None,
+            is_mapped: false,
         })
     }
 
@@ -105,18 +94,45 @@ impl Handle {
             .content()
             .len())
     }
+}
 
-    pub(super) fn lock(&mut self, wanted: LockLevel) -> Result<(), Failure> {
+impl VfsFile for Handle {
+    /// The default of a real disk.
+    const SECTOR_BYTES: u16 = 4096;
+    const APPENDS_SAFELY: bool = false;
+    const HAS_SHARED_MEMORY: bool = true;
+
+    fn read(&self, offset: usize, buffer: &mut [u8]) -> Result<usize, VfsError> {
+        Ok(Handle::read(self, offset, buffer)?)
+    }
+
+    fn write(&self, offset: usize, bytes: &[u8]) -> Result<(), VfsError> {
+        Ok(Handle::write(self, offset, bytes)?)
+    }
+
+    fn resize(&self, length: usize) -> Result<(), VfsError> {
+        Ok(Handle::resize(self, length)?)
+    }
+
+    fn length(&self) -> Result<usize, VfsError> {
+        Ok(Handle::length(self)?)
+    }
+
+    fn sync(&mut self) -> Result<(), VfsError> {
+        Ok(Handle::sync(self)?)
+    }
+
+    fn lock(&mut self, wanted: LockLevel) -> Result<(), VfsError> {
         let mut state = guard(&self.disk.state);
         state.alive(self.generation)?;
         let locks = state.file_locks.entry(self.inode).or_default();
         locks
             .raise(&mut self.lock, wanted)
-            .map_err(|_busy| Failure::Busy)
+            .map_err(|_busy| VfsError::Busy)
     }
 
     /// Lowers the lock. This cannot fail, because the locks of a former process are gone already.
-    pub(super) fn unlock(&mut self, wanted: LockLevel) {
+    fn unlock(&mut self, wanted: LockLevel) {
         let mut state = guard(&self.disk.state);
         if state.generation == self.generation
             && let Some(locks) = state.file_locks.get_mut(&self.inode)
@@ -125,7 +141,7 @@ impl Handle {
         }
     }
 
-    pub(super) fn is_reserved(&self) -> Result<bool, Failure> {
+    fn is_reserved(&self) -> Result<bool, VfsError> {
         let state = guard(&self.disk.state);
         state.alive(self.generation)?;
         Ok(state
@@ -134,41 +150,37 @@ impl Handle {
             .is_some_and(super::lock::FileLocks::is_reserved))
     }
 
-    /// A region of the shared index of a write-ahead log, or `None` if it does not exist and may
-    /// not be created.
-    pub(super) fn map(
+    fn map(
         &mut self,
         index: usize,
         bytes: usize,
         extend: bool,
-    ) -> Result<Option<*mut u64>, Failure> {
+    ) -> Result<Option<Region>, VfsError> {
         let mut state = guard(&self.disk.state);
         state.alive(self.generation)?;
         let wal_index = state.wal_indexes.entry(self.inode).or_default();
-        let regions = self.mapped.get_or_insert_with(|| {
-            wal_index.mapped += 1;
-            Arc::clone(&wal_index.regions)
-        });
-        Ok(region(regions, index, bytes, extend))
+        wal_index.mapped += u32::from(!self.is_mapped);
+        self.is_mapped = true;
+        Ok(wal_index.region(index, bytes, extend))
     }
 
-    pub(super) fn lock_slots(
+    fn lock_slots(
         &mut self,
         first: usize,
         count: usize,
         request: SlotRequest,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), VfsError> {
         let mut state = guard(&self.disk.state);
         if let Err(dead) = state.alive(self.generation) {
             return if request == SlotRequest::Unlock {
                 Ok(())
             } else {
-                Err(dead)
+                Err(dead.into())
             };
         }
         let index = state.wal_indexes.entry(self.inode).or_default();
         let range = first..(first + count).min(SLOTS);
-        let answer = match request {
+        let locked = match request {
             SlotRequest::Shared => index.lock_shared(&mut self.slots, range),
             SlotRequest::Exclusive => index.lock_exclusive(&mut self.slots, range),
             SlotRequest::Unlock => {
@@ -176,12 +188,12 @@ impl Handle {
                 Ok(())
             }
         };
-        answer.map_err(|_busy| Failure::Busy)
+        locked.map_err(|_busy| VfsError::Busy)
     }
 
-    pub(super) fn unmap(&mut self) {
+    fn unmap(&mut self) {
         let mut state = guard(&self.disk.state);
-        if self.mapped.take().is_none() || state.generation != self.generation {
+        if !std::mem::take(&mut self.is_mapped) || state.generation != self.generation {
             return;
         }
         if let Some(index) = state.wal_indexes.get_mut(&self.inode) {
@@ -192,8 +204,10 @@ impl Handle {
             }
         }
     }
+}
 
-    fn close(&mut self) {
+impl Drop for Handle {
+    fn drop(&mut self) {
         self.unlock(LockLevel::None);
         self.unmap();
         let mut state = guard(&self.disk.state);
@@ -206,20 +220,6 @@ impl Handle {
             }
         }
     }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
-/// A request to the lock slots of a write-ahead log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SlotRequest {
-    Shared,
-    Exclusive,
-    Unlock,
 }
 
 impl State {

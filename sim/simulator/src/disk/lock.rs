@@ -5,20 +5,8 @@
 //! other's. A crash releases all of them, as the end of a process does.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 
-use crate::sync::guard;
-
-/// The lock of a connection on a file, from the weakest to the strongest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum LockLevel {
-    #[default]
-    None,
-    Shared,
-    Reserved,
-    Pending,
-    Exclusive,
-}
+use quorate_vfs::{LockLevel, Region};
 
 /// Another connection holds the lock.
 #[derive(Debug, PartialEq, Eq)]
@@ -90,28 +78,6 @@ impl FileLocks {
 /// The number of lock slots beside the index of a write-ahead log.
 pub(super) const SLOTS: usize = 8;
 
-/// The shared memory of one index of a write-ahead log. SQLite reads and writes it through
-/// pointers. So it consists of atomics, which may be written behind a shared reference. It is freed
-/// with the last handle that maps it, even one of a process that has ended.
-pub(super) type Regions = Arc<Mutex<Vec<Box<[AtomicU64]>>>>;
-
-/// The region of this number. If it does not exist and `extend` is set, it is created with zeros.
-pub(super) fn region(
-    regions: &Regions,
-    index: usize,
-    bytes: usize,
-    extend: bool,
-) -> Option<*mut u64> {
-    let mut regions = guard(regions);
-    while extend && regions.len() <= index {
-        regions.push((0..bytes.div_ceil(8)).map(|_| AtomicU64::new(0)).collect());
-    }
-    regions
-        .get(index)
-        .and_then(|region| region.first())
-        .map(AtomicU64::as_ptr)
-}
-
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Slot {
     #[default]
@@ -120,10 +86,10 @@ enum Slot {
     Exclusive,
 }
 
-/// The locks of all connections on the slots of one index.
+/// The shared memory of one index, and the locks of all connections on its slots.
 #[derive(Debug, Default)]
 pub(super) struct WalIndex {
-    pub(super) regions: Regions,
+    regions: Vec<Region>,
     /// How many handles map the index.
     pub(super) mapped: u32,
     slots: [Slot; SLOTS],
@@ -137,6 +103,15 @@ pub(super) struct SlotsHeld {
 }
 
 impl WalIndex {
+    /// The region of this number. A missing region is created with zeros if `extend` is set.
+    pub(super) fn region(&mut self, index: usize, bytes: usize, extend: bool) -> Option<Region> {
+        while extend && self.regions.len() <= index {
+            let zeros = (0..bytes.div_ceil(8)).map(|_| AtomicU64::new(0));
+            self.regions.push(zeros.collect());
+        }
+        self.regions.get(index).cloned()
+    }
+
     pub(super) fn lock_shared(
         &mut self,
         held: &mut SlotsHeld,

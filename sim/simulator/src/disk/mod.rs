@@ -29,9 +29,8 @@
 //! `file_image` holds the bytes of a file with their undo records, and `image` the names of files.
 //! Every operation passes `state`, which has the fuse, the faults and the counters. `power` says
 //! without a lock whether the disk has power. `lock` holds SQLite's locks and shared memory, and
-//! `handle` is an open file. `vfs` has SQLite's C functions over a handle, which are the only
-//! unsafe code of this crate. `files` and `open_file` implement the runtime's `Disk` and `File`.
-//! `faults` names what can go wrong.
+//! `handle` is an open file. `vfs` is the disk as SQLite sees it. `files` and `open_file` implement
+//! the runtime's `Disk` and `File`. `faults` names what can go wrong.
 
 mod faults;
 mod file_image;
@@ -44,9 +43,10 @@ mod power;
 mod state;
 mod vfs;
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use quorate_vfs::Registration;
 
 pub use self::faults::{
     CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Impairment, ImpairmentId, Rate, Reach,
@@ -60,7 +60,7 @@ pub(crate) use self::vfs::seed_sqlite;
 use self::faults::Condition;
 use self::power::Power;
 use self::state::State;
-use self::vfs::Registration;
+use self::vfs::DiskVfs;
 use crate::outages::Outages;
 use crate::seed::Seed;
 use crate::sync::guard;
@@ -74,22 +74,18 @@ pub struct Disk {
 struct Inner {
     state: Mutex<State>,
     power: Arc<Power>,
-    registration: Registration,
+    registration: Registration<DiskVfs>,
 }
 
 impl Disk {
     /// An empty disk without faults. All its decisions follow from `seed`.
     #[must_use]
     pub fn new(seed: Seed) -> Self {
-        // SQLite's list of file systems is global to the real process, in which several simulations
-        // may run at once.
-        static DISKS: AtomicU64 = AtomicU64::new(0);
-        let name = format!("quorate-sim-{}", DISKS.fetch_add(1, Ordering::Relaxed));
         let state = State::new(seed);
         let inner = Arc::new_cyclic(|weak| Inner {
             power: Arc::clone(&state.power),
             state: Mutex::new(state),
-            registration: Registration::new(&name, weak.clone()),
+            registration: DiskVfs::register(weak.clone()),
         });
         Self { inner }
     }

@@ -5,10 +5,11 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use quorate_runtime::{File, Open};
+use quorate_vfs::OpenMode;
 
 use super::Inner;
 use super::files::io_error;
-use super::handle::{Handle, OpenMode};
+use super::handle::Handle;
 use super::state::Failure;
 use crate::sync::guard;
 
@@ -25,6 +26,7 @@ pub(super) struct OpenFile {
 impl OpenFile {
     pub(super) fn new(disk: Arc<Inner>, path: &str, open: Open) -> io::Result<Self> {
         let mode = OpenMode {
+            is_database: false,
             create: open == Open::OrCreate,
             temporary: false,
             sync_name: false,

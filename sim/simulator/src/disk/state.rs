@@ -89,9 +89,6 @@ pub(super) struct State {
     pub(super) fired: Fired,
     pub(super) used: DiskUse,
     pub(super) rng: SmallRng,
-    /// The random numbers that SQLite asks for. This is a stream of its own, so that no fault
-    /// depends on it.
-    pub(super) entropy: SmallRng,
     pub(super) clock: Option<WallClock>,
     pub(super) file_locks: BTreeMap<Inode, FileLocks>,
     pub(super) wal_indexes: BTreeMap<Inode, WalIndex>,
@@ -116,7 +113,6 @@ impl State {
             fired: Fired::new(),
             used: DiskUse::default(),
             rng: seed.labelled("faults").rng(),
-            entropy: seed.labelled("entropy").rng(),
             clock: None,
             file_locks: BTreeMap::new(),
             wal_indexes: BTreeMap::new(),
