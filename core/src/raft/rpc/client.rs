@@ -30,7 +30,7 @@ use crate::raft::log::Log;
 use crate::raft::log::segments::PeerPosition;
 use crate::raft::timing::config::LONGEST_ROUND_TRIP;
 use crate::raft::types::{Entry, Snapshot, Types, Vote, term_of};
-use crate::runtime::{self, Elapsed, planted};
+use crate::runtime::{self, Elapsed};
 use crate::runtime::{fails, fault_point, planted};
 use crate::state::Applied;
 use crate::transport::Windows;
