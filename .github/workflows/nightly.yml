@@ -91,7 +91,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        folder: [scenarios]
+        folder: [scenarios, jepsen-style]
     steps:
       - uses: actions/checkout@v5
         with:

@@ -86,6 +86,11 @@ fn bugs_of_the_node_fit_the_source() {
 }
 
 #[test]
+fn bugs_of_the_checkers_fit_the_source() {
+    assert_fits_the_source(&table("jepsen-style/museum.toml"));
+}
+
+#[test]
 fn at_most_a_dozen_bugs_stand_in_the_source_and_none_where_rights_are_checked() {
     let mut names = Vec::new();
     for (file, text) in rust_files() {
