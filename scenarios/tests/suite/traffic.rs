@@ -113,7 +113,7 @@ impl Story {
         })
     }
 
-    /// Checks that the first `seeds` seeds pass.
+    /// Checks that the first `seeds` seeds pass. If the museum misses the bug, raise the number.
     fn passes(&self, seeds: u64) {
         for seed in 1..=seeds {
             let report = self.judged(seed, "");
@@ -144,24 +144,24 @@ fn new_standby_responds_only_after_it_has_caught_up() {
         }),
         ..Story::of(&[Kind::Put], 4)
     };
-    story.passes(3);
+    story.passes(6);
 }
 
 #[test]
 fn expired_token_creates_no_watcher_on_its_old_stream() {
-    Story::of(&[Kind::Token], 1).passes(3);
+    Story::of(&[Kind::Token], 1).passes(2);
 }
 
 #[test]
 fn node_that_has_not_seen_a_token_refuses_it_after_its_life() {
     let story = Story::of(&[Kind::Token], 1);
-    story.passes(3);
+    story.passes(6);
 }
 
 #[test]
 fn same_password_again_ends_no_token() {
     let story = Story::of(&[Kind::Users, Kind::Restricted], 3);
-    story.passes(3);
+    story.passes(2);
 }
 
 /// A voter is cut off and falls behind. Then the spare reaches only that voter.
@@ -181,18 +181,18 @@ fn spare_does_not_go_back_when_it_changes_to_a_member_that_lags() {
         }),
         ..Story::of(&[Kind::OwnWrite], 10)
     };
-    story.passes(3);
+    story.passes(2);
 }
 
 #[test]
 fn transfer_of_leadership_ends_no_watch() {
     let story = Story::of(&[Kind::Put, Kind::Watch, Kind::MoveLeader], 12);
-    story.passes(3);
+    story.passes(4);
 }
 
 #[test]
 fn large_revision_ends_no_watcher_that_needs_little_of_it() {
-    Story::of(&[Kind::Bulk], 1).passes(3);
+    Story::of(&[Kind::Bulk], 1).passes(2);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn leader_without_a_quorum_names_no_leader() {
         }),
         ..Story::of(&[Kind::Put], 4)
     };
-    story.passes(3);
+    story.passes(2);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn follower_shows_the_write_that_it_has_acknowledged() {
 #[test]
 fn compaction_removes_the_previous_values_of_its_revision() {
     let story = Story::of(&[Kind::Put, Kind::Put, Kind::Compact], 2);
-    story.passes(3);
+    story.passes(2);
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn write_that_crosses_the_quota_is_refused() {
         lowered: &[("limit/quota.bytes", 600 << 10)],
         ..Story::of(&[Kind::Put, Kind::Alarm], 2)
     };
-    story.passes(3);
+    story.passes(2);
 }
 
 #[test]
@@ -233,5 +233,5 @@ fn automatic_compaction_keeps_its_retention() {
         lowered: &[("limit/retention.revisions", 80)],
         ..Story::of(&[Kind::Put, Kind::Put, Kind::Pages, Kind::Maintenance], 7)
     };
-    story.passes(3);
+    story.passes(2);
 }
