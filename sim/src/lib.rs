@@ -25,7 +25,6 @@ pub mod prelude;
 pub mod progress;
 pub mod world;
 
-use quorate_simulator::sync;
 pub use quorate_simulator::{
     clock, cpu, determinism, disk, engine, faults, host, log, machine, net, outages, seed,
     slowness, trace,

@@ -117,15 +117,15 @@ async fn secrets_differ(_: PathBuf, _: String) {
 
 async fn worker_keeps_the_order(_: PathBuf, _: String) {
     let worker = runtime::worker("contract");
-    let order = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let order = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let jobs: Vec<_> = (0..20)
         .map(|number| {
             let (worker, order) = (worker.clone(), Arc::clone(&order));
-            async move { worker.run(move || order.lock().unwrap().push(number)).await }
+            async move { worker.run(move || order.lock().push(number)).await }
         })
         .collect();
     futures_util::future::join_all(jobs).await;
-    assert_eq!(*order.lock().unwrap(), (0..20).collect::<Vec<_>>());
+    assert_eq!(*order.lock(), (0..20).collect::<Vec<_>>());
     assert_eq!(worker.run(|| "answer").await, "answer");
 }
 

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 
 use crate::{BoxFuture, current};
 
@@ -85,11 +86,11 @@ impl<T> Slot<T> {
     }
 
     pub(crate) fn put(self, value: T) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        *self.0.lock() = Some(value);
     }
 
     pub(crate) fn take(&self) -> T {
-        let value = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let value = self.0.lock().take();
         value.expect("the runtime reports success only after the result is stored")
     }
 }

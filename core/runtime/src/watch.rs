@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::task::{Poll, Waker};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 struct Shared<T> {
     value: RwLock<T>,
@@ -52,7 +54,7 @@ struct WakerSlot<'s, T> {
 impl<T> Drop for WakerSlot<'_, T> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            let waker = self.shared.waiting().wakers.remove(&number);
+            let waker = self.shared.waiting.lock().wakers.remove(&number);
             // Not under the lock: see `Waiting::keep`.
             drop(waker);
         }
@@ -60,18 +62,12 @@ impl<T> Drop for WakerSlot<'_, T> {
 }
 
 impl<T> Shared<T> {
-    // The lock is poisoned when a closure given to `send_if_modified` panics. The value is intact
-    // all the same.
     fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.value.read()
     }
 
     fn wake_all(&self) {
-        let wakers = std::mem::take(&mut self.waiting().wakers);
+        let wakers = std::mem::take(&mut self.waiting.lock().wakers);
         wakers.into_values().for_each(Waker::wake);
     }
 
@@ -134,24 +130,14 @@ impl<T> Sender<T> {
         if self.shared.receivers.load(Ordering::SeqCst) == 0 {
             return Err(value);
         }
-        *self
-            .shared
-            .value
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = value;
+        *self.shared.value.write() = value;
         self.shared.publish();
         Ok(())
     }
 
     /// Lets `modify` change the value, and wakes the receivers if it returns `true`.
     pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let modified = modify(
-            &mut self
-                .shared
-                .value
-                .write()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        let modified = modify(&mut self.shared.value.write());
         if modified {
             self.shared.publish();
         }
@@ -189,7 +175,7 @@ impl<T> Receiver<T> {
         let seen = &mut self.seen;
         poll_fn(|context| {
             let shared = place.shared;
-            let mut waiting = shared.waiting();
+            let mut waiting = shared.waiting.lock();
             let version = shared.version.load(Ordering::SeqCst);
             if version != *seen {
                 *seen = version;
@@ -282,7 +268,7 @@ mod tests {
 
     impl Wake for Task {
         fn wake(self: Arc<Self>) {
-            self.woken.lock().unwrap().push(self.number);
+            self.woken.lock().push(self.number);
         }
     }
 
@@ -305,7 +291,7 @@ mod tests {
         }
         drop(waits.remove(2));
         sender.send(1).unwrap();
-        assert_eq!(*woken.lock().unwrap(), [0, 1, 3, 4]);
+        assert_eq!(*woken.lock(), [0, 1, 3, 4]);
     }
 
     #[test]

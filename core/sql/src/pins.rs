@@ -5,7 +5,9 @@
 //! that version stay until the pin is dropped.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The pins of one store. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +30,7 @@ pub struct Pin {
 
 impl Pins {
     fn lock(&self) -> MutexGuard<'_, Pinned> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes a pin.

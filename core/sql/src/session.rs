@@ -8,9 +8,10 @@
 //! changes in its base, are not known to be committed.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthContext, Authorization};
@@ -90,7 +91,7 @@ impl Interrupter {
         self.hooks.is_interrupted.store(true, Ordering::Relaxed);
         self.handle.interrupt();
         // A slow function may still run for long, and the base keeps old pages on the disk.
-        vfs::lock(&self.overlay).abandon();
+        self.overlay.lock().abandon();
     }
 }
 

@@ -3,9 +3,10 @@
 //! It serves one connection, so it needs no locks and has no journals of other connections. A
 //! scratch file ends when it is closed, so there is nothing to delete.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_vfs::{OpenMode, Registration, Vfs, VfsError, VfsFile};
 use rusqlite::{Connection, ffi};
 
@@ -49,7 +50,7 @@ impl OverlayVfs {
 
     /// The files. The guard must be dropped before the next call of SQLite.
     pub(crate) fn overlay(&self) -> MutexGuard<'_, Overlay> {
-        lock(&self.overlay)
+        self.overlay.lock()
     }
 }
 
@@ -60,7 +61,7 @@ impl Vfs for Files {
         let overlay = Arc::clone(&self.0);
         let handle = match mode.is_database {
             true => Handle::Database,
-            false => lock(&overlay).open_scratch(),
+            false => overlay.lock().open_scratch(),
         };
         Ok(File { overlay, handle })
     }
@@ -76,7 +77,7 @@ impl File {
         &self,
         operation: impl FnOnce(&mut Overlay) -> Result<T, SqlError>,
     ) -> Result<T, VfsError> {
-        let mut overlay = lock(&self.overlay);
+        let mut overlay = self.overlay.lock();
         heap::uncounted(|| operation(&mut overlay)).map_err(|error| {
             overlay.failure.get_or_insert(error);
             VfsError::Io
@@ -102,13 +103,13 @@ impl VfsFile for File {
     }
 
     fn length(&self) -> Result<usize, VfsError> {
-        usize::try_from(lock(&self.overlay).length(self.handle)).or(Err(VfsError::Io))
+        usize::try_from(self.overlay.lock().length(self.handle)).or(Err(VfsError::Io))
     }
 }
 
 impl Drop for File {
     fn drop(&mut self) {
-        lock(&self.overlay).close(self.handle);
+        self.overlay.lock().close(self.handle);
     }
 }
 
@@ -117,8 +118,4 @@ impl Drop for File {
 pub(crate) fn forget_last_insert(connection: &Connection) {
     // SAFETY: the handle is that of an open connection, which only this thread uses.
     unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) };
-}
-
-pub(crate) fn lock(overlay: &Mutex<Overlay>) -> MutexGuard<'_, Overlay> {
-    overlay.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,9 @@
 //! How many watchers there are, and how far behind.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::ids::Revision;
 use crate::metrics::{Counter, Exposition, Gauge};
@@ -28,14 +30,10 @@ struct Progress {
 }
 
 impl WatchMetrics {
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts a new stream for as long as the returned value lives.
     pub(super) fn stream(self: &Arc<Self>) -> StreamMetrics {
         let progress = Arc::new(Progress::default());
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let number = open.next;
         open.next += 1;
         open.streams.insert(number, Arc::clone(&progress));
@@ -50,7 +48,7 @@ impl WatchMetrics {
     pub(super) fn write(&self, page: &mut Exposition, head: Revision) {
         let (mut watchers, mut lag) = (0, 0);
         let streams = {
-            let open = self.open();
+            let open = self.open.lock();
             for stream in open.streams.values() {
                 let count = stream.watchers.get();
                 watchers += count;
@@ -101,7 +99,7 @@ impl StreamMetrics {
 
 impl Drop for StreamMetrics {
     fn drop(&mut self) {
-        self.all.open().streams.remove(&self.number);
+        self.all.open.lock().streams.remove(&self.number);
     }
 }
 

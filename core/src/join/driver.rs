@@ -1,9 +1,9 @@
 //! Carries out the joiner's effects, over one connection at a time, until the operator's timeout.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 
@@ -302,7 +302,7 @@ struct OneStream(Mutex<Option<Box<dyn Stream>>>);
 
 impl Dial for OneStream {
     async fn dial(&self) -> io::Result<Box<dyn Stream>> {
-        let stream = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let stream = self.0.lock().take();
         stream.ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection is gone"))
     }
 }

@@ -7,9 +7,10 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::clock_skew::Gap;
@@ -220,7 +221,7 @@ impl Gate {
     /// # Errors
     /// When the sender has made too many.
     pub fn pass(&self, sender: &Holder, now: Instant) -> Result<(), Status> {
-        let mut passed = self.passed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut passed = self.passed.lock();
         while passed.pop_front_if(|(until, _)| *until <= now).is_some() {}
         let refused = |_| Status::resource_exhausted("too many requests to join");
         passed.push_back((now + GATE_SPAN, self.pool.take(sender, 1).map_err(refused)?));

@@ -2,9 +2,10 @@
 //! passes an operator's call on only from the admin socket.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::context::{Context, OwnNode, Seated};
@@ -95,7 +96,7 @@ impl KubernetesService {
 
     fn may_change_seat(&self, worker: NodeId) -> bool {
         let now = runtime::now();
-        let mut changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = self.changed.lock();
         changed.retain(|_, at| now - *at < SEAT_INTERVAL);
         let is_first = !changed.contains_key(&worker);
         changed.entry(worker).or_insert(now);

@@ -6,7 +6,9 @@
 //! verifies the certificate of the node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::address::may_be_claimed;
 use crate::ids::NodeId;
@@ -34,13 +36,9 @@ impl AddressBook {
         }
     }
 
-    fn learned(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<String>>> {
-        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Puts new addresses of `node` before the known ones, and drops the oldest.
     pub fn learn(&self, node: NodeId, addresses: &[String]) {
-        let mut learned = self.learned();
+        let mut learned = self.learned.lock();
         let known = learned.entry(node).or_default();
         for address in addresses.iter().take(MOST_LEARNED).rev() {
             if address.len() <= LONGEST && may_be_claimed(address) {
@@ -53,13 +51,13 @@ impl AddressBook {
 
     /// Drops the learned addresses of all nodes that are not `wanted`.
     pub fn retain(&self, wanted: impl Fn(NodeId) -> bool) {
-        self.learned().retain(|node, _| wanted(*node));
+        self.learned.lock().retain(|node, _| wanted(*node));
     }
 
     /// The learned addresses of `node`, the newest first.
     #[must_use]
     pub fn learned_of(&self, node: NodeId) -> Vec<String> {
-        self.learned().get(&node).cloned().unwrap_or_default()
+        self.learned.lock().get(&node).cloned().unwrap_or_default()
     }
 
     /// Every address at which `node` may be, without repetition: those learned, those that are

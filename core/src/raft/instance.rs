@@ -5,10 +5,11 @@
 //! handle that holds the stores open.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::apply::deferred_commit::DeferredCommit;
 use super::apply::state_machine::Progress;
@@ -89,7 +90,7 @@ impl CurrentInstance {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<Instance>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Looks at the instance, if one runs.

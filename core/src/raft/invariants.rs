@@ -11,7 +11,9 @@
 //! violation is a bug. It ends the Raft instance before a client gets a response from the bad
 //! state.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::convert;
 use super::types::LogId;
@@ -40,13 +42,9 @@ impl StateProgress {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, StatePositions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that entries up to `last` are applied.
     pub(super) fn note_applied(&self, last: LogId) {
-        let before = self.lock().applied.replace(last);
+        let before = self.0.lock().applied.replace(last);
         assert!(
             before < Some(last),
             "the applied id only grows: {last} after {before:?}"
@@ -55,7 +53,7 @@ impl StateProgress {
 
     /// Notes a durable point.
     pub(super) fn note_durable(&self, point: Applied) {
-        let mut positions = self.lock();
+        let mut positions = self.0.lock();
         let (before, now) = (log_id(&positions.durable_point), log_id(&point));
         assert!(
             before <= now,
@@ -68,7 +66,7 @@ impl StateProgress {
 
     /// Notes that the state was replaced by a snapshot, which is durable.
     pub(super) fn note_installed(&self, snapshot: Applied) {
-        let mut positions = self.lock();
+        let mut positions = self.0.lock();
         positions.installed = log_id(&snapshot);
         positions.applied = positions.installed;
         positions.durable_point = snapshot;
@@ -76,12 +74,12 @@ impl StateProgress {
 
     /// The last durable point.
     pub(super) fn durable_point(&self) -> Applied {
-        self.lock().durable_point.clone()
+        self.0.lock().durable_point.clone()
     }
 
     /// The last entry that was installed, that was applied, and that is durable.
     pub(super) fn get(&self) -> (Option<LogId>, Option<LogId>, Option<LogId>) {
-        let positions = self.lock();
+        let positions = self.0.lock();
         let durable = log_id(&positions.durable_point);
         (positions.installed, positions.applied, durable)
     }

@@ -5,10 +5,11 @@
 //! that responded recently and is *level*: it has the leader's whole log. The leader appends
 //! nothing while it waits for a voter to become level.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
+use parking_lot::Mutex;
 
 use super::instance::CurrentInstance;
 use super::proposer::Pause;
@@ -87,7 +88,7 @@ impl Leadership {
         self.leader().or_else(|| {
             let vote = self.instance.with(|it| it.raft.metrics().borrow().vote)?;
             let (heard, leader) = self.peers.heard_leader();
-            let has_led = *self.led() > heard;
+            let has_led = *self.led.lock() > heard;
             let last = has_led.then_some(vote.leader_id.voted_for).or(leader);
             last.filter(|node| *node != self.me())
         })
@@ -106,14 +107,10 @@ impl Leadership {
     /// several times per election timeout.
     pub(super) fn silence(&self) -> Duration {
         let acknowledged = self.acknowledged_by_quorum();
-        let mut led = self.led();
+        let mut led = self.led.lock();
         *led = acknowledged.map_or(*led, |acknowledged| acknowledged.max(*led));
         let (heard, _) = self.peers.heard_leader();
         self.peers.pace().now() - heard.max(*led)
-    }
-
-    fn led(&self) -> MutexGuard<'_, RaftInstant> {
-        self.led.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// When a quorum last acknowledged this node as its leader. `None` unless it leads.

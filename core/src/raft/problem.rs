@@ -1,8 +1,10 @@
 //! Why a node takes no writes, and what it has found damaged.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::stores::StartError;
 use crate::runtime::Instant;
@@ -36,19 +38,19 @@ impl Problem {
     /// Why the node does not write, if so.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
-        let reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let reason = self.reason.lock();
         let full = || self.is_full().then(|| DISK_FULL.to_owned());
         self.damage().or_else(|| reason.clone()).or_else(full)
     }
 
     /// Sets or clears the reason why the node does not write.
     pub fn set(&self, reason: Option<String>) {
-        *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+        *self.reason.lock() = reason;
     }
 
     /// Clears the reason why the node does not write, if that reason equals `told`.
     pub fn clear(&self, told: &str) {
-        let mut reason = self.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reason = self.reason.lock();
         if reason.as_deref() == Some(told) {
             *reason = None;
         }
@@ -57,10 +59,7 @@ impl Problem {
     /// The damage that a read has found, if any.
     #[must_use]
     pub fn damage(&self) -> Option<String> {
-        self.damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.damage.lock().clone()
     }
 
     /// Notes that a read of the state has failed `now`. Clients retry at once, so the failure is
@@ -69,10 +68,7 @@ impl Problem {
         if error.is_damage() {
             return self.note_damage(error);
         }
-        let mut logged = self
-            .failed_read
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.failed_read.lock();
         if logged.is_none_or(|logged| now - logged >= LOG_PAUSE) {
             tracing::error!(%error, "the state cannot be read");
             *logged = Some(now);
@@ -82,7 +78,7 @@ impl Problem {
     /// Notes damage that a read has met. The node keeps serving the undamaged data, and reports the
     /// damage.
     fn note_damage(&self, error: &StateError) {
-        let mut damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut damage = self.damage.lock();
         if damage.is_none() {
             tracing::error!(%error, "the stored state is damaged");
             *damage = Some(error.to_string());
@@ -93,7 +89,7 @@ impl Problem {
     /// version, or contradicts the log.
     pub(super) fn note_fatal(&self, error: StartError) {
         self.is_fatal.store(true, Ordering::SeqCst);
-        *self.fatal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.fatal.lock() = Some(error);
     }
 
     /// Whether the node has to stop. It accepts no entry and no snapshot meanwhile.
@@ -104,10 +100,7 @@ impl Problem {
     /// Takes the reason why the node has to stop, if there is one. A second call returns None.
     #[must_use]
     pub fn take_fatal(&self) -> Option<StartError> {
-        self.fatal
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.fatal.lock().take()
     }
 
     /// Whether the disk is too full to take writes.

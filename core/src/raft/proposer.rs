@@ -11,13 +11,14 @@
 //! are not used.
 
 use std::mem::take;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use openraft::errors::ClientWriteError;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::Request;
@@ -276,7 +277,7 @@ impl Proposer {
             _reservation: reservation,
         };
         {
-            let waiting = &mut self.shared.lane().waiting;
+            let waiting = &mut self.shared.lane.lock().waiting;
             let place = if goes_first { 0 } else { waiting.len() };
             waiting.insert(place, command);
         }
@@ -348,14 +349,10 @@ impl ProposerShared {
         self.peers.pace().timing().request_timeout()
     }
 
-    fn lane(&self) -> MutexGuard<'_, Lane> {
-        self.lane.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a batch, unless [`BATCHES`] are in flight already.
     fn start_batch(shared: &Arc<Self>) {
         {
-            let mut lane = shared.lane();
+            let mut lane = shared.lane.lock();
             if lane.batches >= BATCHES || lane.waiting.is_empty() {
                 return;
             }
@@ -368,7 +365,7 @@ impl ProposerShared {
     async fn run_batches(self: Arc<Self>) {
         loop {
             let batch = {
-                let mut lane = self.lane();
+                let mut lane = self.lane.lock();
                 let batch = cut_batch(&mut lane.waiting);
                 if batch.is_empty() {
                     lane.batches -= 1;

@@ -9,11 +9,12 @@
 //! flight wait for the *next* round, which begins after their arrival, and share its index.
 
 use std::mem::take;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::Request;
 
@@ -117,7 +118,7 @@ impl ReadIndex {
     async fn index(&self, limit: Duration) -> Result<u64, ReadError> {
         let (reader, response) = oneshot::channel();
         let start = {
-            let mut rounds = self.shared.rounds();
+            let mut rounds = self.shared.rounds.lock();
             rounds.waiting.push(reader);
             !std::mem::replace(&mut rounds.running, true)
         };
@@ -143,15 +144,11 @@ impl ReadIndexShared {
         self.peers.pace().timing().request_timeout()
     }
 
-    fn rounds(&self) -> MutexGuard<'_, Rounds> {
-        self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs round after round until no read waits.
     async fn run_rounds(self: Arc<Self>) {
         loop {
             let readers = {
-                let mut rounds = self.rounds();
+                let mut rounds = self.rounds.lock();
                 if rounds.waiting.is_empty() {
                     rounds.running = false;
                     return;

@@ -6,9 +6,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -105,7 +106,7 @@ impl<T> Source<T> {
             hash.update(part);
         }
         let hash = Some(hash.finalize().into());
-        let mut offered = self.offered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offered = self.offered.lock();
         if std::mem::replace(&mut *offered, hash) != hash {
             let new = build()?;
             self.value.send_if_modified(|value| {
@@ -166,8 +167,7 @@ impl ClientPort {
     /// When the certificate from the operator's file expires. `None` without such a file.
     #[must_use]
     pub fn file_expires(&self) -> Option<WallTime> {
-        let expires = self.file_expires.lock();
-        *expires.unwrap_or_else(PoisonError::into_inner)
+        *self.file_expires.lock()
     }
 
     /// Whether the accepted clients depend on a file, so that [`Self::reload`] may end connections.
@@ -202,8 +202,7 @@ impl ClientPort {
                     files.chain.display()
                 ))
             })?;
-            let expires = self.file_expires.lock();
-            *expires.unwrap_or_else(PoisonError::into_inner) = validity.map(|it| it.not_after);
+            *self.file_expires.lock() = validity.map(|it| it.not_after);
             Ok(shown)
         })
     }

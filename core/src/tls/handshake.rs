@@ -4,9 +4,10 @@
 //! message selects the configuration, so a stranger reaches only the join service.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::Acceptor;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ConnectionCommon, ServerConfig};
@@ -151,10 +152,7 @@ impl NodeTls {
     /// Uses `credentials` for new connections. Open connections keep the old certificate.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TlsError> {
         let renewed = Arc::new(Configurations::new(credentials, &self.view)?);
-        *self
-            .configurations
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = renewed;
+        *self.configurations.write() = renewed;
         Ok(())
     }
 
@@ -201,8 +199,7 @@ impl NodeTls {
     }
 
     fn configurations(&self) -> Arc<Configurations> {
-        let configurations = self.configurations.read();
-        Arc::clone(&configurations.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.configurations.read())
     }
 
     /// Runs the accepting side of the handshake with a member or a stranger.

@@ -7,8 +7,9 @@
 //! signature in a handshake is new each time and never cached.
 
 use std::collections::BTreeSet;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -53,7 +54,7 @@ impl SignatureVerificationAlgorithm for SignatureCache {
             return verify();
         };
         let fact = Fact::new(key, signed, message);
-        let memory = || MEMORY.lock().unwrap_or_else(PoisonError::into_inner);
+        let memory = || MEMORY.lock();
         if !memory().knows(&fact) {
             verify()?;
             memory().learn(fact);

@@ -17,7 +17,7 @@ use std::error::Error;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,11 +28,12 @@ use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::hyper_rt::{RuntimeTimer, TaskExecutor};
-use super::{Body, Dial, Windows, deadline, lock};
+use super::{Body, Dial, Windows, deadline};
 use crate::runtime::{self, Instant, Stream};
 
 /// Timeouts of a channel and its connection.
@@ -218,7 +219,7 @@ impl Shared {
     /// The connection. Dials if there is none.
     async fn sender(self: &Arc<Self>) -> Result<Sender, NotSent> {
         let dialed = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             match &state.link {
                 Link::Open(sender) if !sender.is_closed() => return Ok(sender.clone()),
                 Link::BackingOff { until, reason } if runtime::now() < *until => {
@@ -244,13 +245,13 @@ impl Shared {
         let timeout = self.stretch(self.options.connect_timeout);
         let mut connecting = std::pin::pin!(self.connect());
         let mut connected = runtime::timeout(timeout, &mut connecting).await;
-        if connected.is_err() && self.stretch.is_some() && lock(&self.state).failures > 0 {
+        if connected.is_err() && self.stretch.is_some() && self.state.lock().failures > 0 {
             self.release_callers();
             connected = runtime::timeout(LONGEST_DIAL.saturating_sub(timeout), connecting).await;
         }
         let connected = connected.unwrap_or_else(|_| Err("no connection in time".into()));
         let connected = connected.map_err(|error| NotSent(error.to_string()));
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.link, state.failures) = match connected.clone() {
             Ok(sender) => (Link::Open(sender), 0),
             Err(reason) => {
@@ -269,7 +270,7 @@ impl Shared {
     /// must not delay its callers for as long as the longest link would.
     fn release_callers(&self) {
         let reason = NotSent("no connection in time".to_owned());
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for waiting in std::mem::take(&mut state.waiting) {
             // A call that was cancelled has no receiver.
             let _ = waiting.send(Err(reason.clone()));

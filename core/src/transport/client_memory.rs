@@ -8,19 +8,20 @@
 //! dropped alone.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, HeaderName};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tonic::Status;
 
 use super::grpc::error_trailers;
 use super::response_budget::Allowance;
-use super::{Body, Connection, Handler, Holder, Request, Response, UNCOUNTED_BYTES, lock};
+use super::{Body, Connection, Handler, Holder, Request, Response, UNCOUNTED_BYTES};
 use crate::runtime;
 
 /// The header in which a spare tells its clients apart, by a number for each connection. A spare
@@ -72,7 +73,7 @@ impl ClientMemory {
         let Some(response) = self.response.upgrade() else {
             return self.cut.notify_one();
         };
-        let mut unsent = lock(&response);
+        let mut unsent = response.lock();
         (unsent.rest, unsent.is_revoked) = (None, true);
     }
 }
@@ -80,7 +81,7 @@ impl ClientMemory {
 impl Shares {
     /// The share of `holder`. An unused share equals a new one, so none is kept.
     fn of(&self, holder: &Holder) -> Arc<Share> {
-        let mut shares = lock(&self.0);
+        let mut shares = self.0.lock();
         let known = shares.get(holder).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
             // Amortized, because a spare may have thousands of clients.
@@ -152,10 +153,10 @@ pub async fn handle_forwarded(
 }
 
 fn in_small_copies(body: Body, unsent: Arc<Mutex<Unsent>>) -> Body {
-    lock(&unsent).rest = Some((Bytes::new(), body));
+    unsent.lock().rest = Some((Bytes::new(), body));
     Body::stream(stream::unfold(Some(unsent), async |unsent| {
         let unsent = unsent?;
-        let Some((mut rest, mut body)) = lock(&unsent).rest.take() else {
+        let Some((mut rest, mut body)) = unsent.lock().rest.take() else {
             let why = "etcdserver: the response was not read, and others needed the memory";
             return Some((error_trailers(&Status::unavailable(why)), None));
         };
@@ -168,7 +169,7 @@ fn in_small_copies(body: Body, unsent: Arc<Mutex<Unsent>>) -> Body {
         }
         let copy = Bytes::copy_from_slice(&rest.split_to(rest.len().min(UNCOUNTED_BYTES)));
         // The response may have been revoked while this future had it.
-        let mut kept = lock(&unsent);
+        let mut kept = unsent.lock();
         kept.rest = (!kept.is_revoked).then_some((rest, body));
         drop(kept);
         Some((Ok(Frame::data(copy)), Some(unsent)))

@@ -6,13 +6,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::handler::Owner;
-use super::{Holder, ServerOptions, lock};
+use super::{Holder, ServerOptions};
 use crate::runtime::Instant;
 
 /// Rate limit for log lines about rejected handshakes: a burst of 20, then one a second. Without it
@@ -141,7 +141,7 @@ impl ConnectionRegistry {
     /// should end. When there are too many unfinished handshakes, one of them is cut: an honest
     /// handshake takes a moment, so the oldest is most likely an idle one.
     pub(super) fn enter(&self, number: u64, address: Holder) -> oneshot::Receiver<Ending> {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         if connections.handshakes.len() >= self.most_handshakes {
             let greediest = connections.greediest(&connections.handshakes);
             connections.cut(greediest);
@@ -160,7 +160,7 @@ impl ConnectionRegistry {
     /// Cuts a connection of a full listener for a newcomer from `address`. Returns false if the
     /// newcomer would only replace a client of its own machine.
     pub(super) fn make_room(&self, address: &Holder) -> bool {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         let open = connections.open.iter();
         let (unowned, owned): (Vec<_>, Vec<_>) = open.partition(|(_, it)| it.owner.get().is_none());
         let greediest = |among: &[(&u64, &Open)]| {
@@ -177,7 +177,7 @@ impl ConnectionRegistry {
     /// Notes that a connection has finished its handshake. Ends the oldest connection of a member
     /// that has too many.
     pub(super) fn finish_handshake(&self, number: u64, owner: &Owner) {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         connections.handshakes.remove(&number);
         if let Some(open) = connections.open.get_mut(&number) {
             open.owner = Owner::clone(owner);
@@ -195,7 +195,7 @@ impl ConnectionRegistry {
 
     /// Notes that a connection is a stranger's. Cuts one such connection if there are too many.
     pub(super) fn add_stranger(&self, number: u64) {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         if connections.open.contains_key(&number) {
             connections.strangers.insert(number);
         }
@@ -207,14 +207,14 @@ impl ConnectionRegistry {
 
     /// Removes a connection that has ended.
     pub(super) fn leave(&self, number: u64) {
-        lock(&self.connections).end(number, Ending::Cut);
+        self.connections.lock().end(number, Ending::Cut);
     }
 
     /// Counts a handshake with the machine `remote` that was rejected for a reason. Returns none
     /// when it should not be logged, and otherwise the number of rejections that were not logged
     /// before it.
     pub(super) fn refused(&self, remote: &str, reason: &str, now: Instant) -> Option<u64> {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         let refused = &mut connections.refused;
         let since = *refused.since.get_or_insert(now);
         let earned = now.since(since).as_secs() / LINE_EARNED_IN.as_secs();
@@ -235,7 +235,7 @@ impl ConnectionRegistry {
 
     /// Tells all connections to end.
     pub(super) fn end_all(&self) {
-        let all = std::mem::take(&mut *lock(&self.connections));
+        let all = std::mem::take(&mut *self.connections.lock());
         for open in all.open.into_values() {
             let _ = open.stop.send(Ending::Drain);
         }

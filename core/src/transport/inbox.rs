@@ -6,15 +6,14 @@
 //! The window opens only when the handler reads the buffer, and thus bounds the memory exactly.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http_body::Frame;
+use parking_lot::Mutex;
 use tonic::Status;
-
-use super::lock;
 
 /// The most bytes that a handler gets at a time. No budget counts them yet.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -84,7 +83,7 @@ impl Future for Filling {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         shared.filler = Some(context.waker().clone());
         shared.poll_fill(context)
     }
@@ -92,7 +91,7 @@ impl Future for Filling {
 
 impl Drop for Filling {
     fn drop(&mut self) {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let lost = || Err(Status::cancelled("the connection has ended"));
         shared.end.get_or_insert_with(lost);
         shared.filler = None;
@@ -108,7 +107,7 @@ impl http_body::Body for Inbox {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let chunk = match (shared.arrived.len(), &shared.end) {
             (0, Some(end)) => return Poll::Ready(end.clone().err().map(Err)),
             (0, None) => {
@@ -124,14 +123,14 @@ impl http_body::Body for Inbox {
     }
 
     fn is_end_stream(&self) -> bool {
-        let shared = lock(&self.0);
+        let shared = self.0.lock();
         shared.arrived.is_empty() && matches!(shared.end, Some(Ok(())))
     }
 }
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let unread = std::mem::take(&mut shared.arrived).len();
         shared.release(unread);
         (shared.stream, shared.reader) = (None, None);

@@ -62,8 +62,6 @@ mod tests;
 mod tracked;
 mod write_buffer;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use body::Body;
 pub use channel::{Channel, ChannelBody, ChannelOptions, LongLived, ResponseTimeout, was_not_sent};
 use client_memory::ClientMemory;
@@ -95,8 +93,3 @@ pub const PEER_MESSAGE_BYTES: usize = 33 * 1024 * 1024;
 /// deleted. A response that cannot be received is an unknown outcome for every command of its
 /// batch.
 pub const RESPONSE_BYTES: usize = 1 << 30;
-
-/// Locks a mutex, also after a panic. A panic ends one request, and must not end the others.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -10,11 +10,11 @@
 //! bounds the number of holders.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::lock;
 use crate::etcd_error::EtcdError;
 use crate::ids::NodeId;
 use crate::runtime::{self, Instant};
@@ -97,7 +97,7 @@ impl Pool {
     /// Waits for one unit. Holders that wait take turns, however many calls each has queued.
     pub async fn turn(&self, holder: &Holder) -> Permit {
         let granted = {
-            let mut state = lock(&self.0.state);
+            let mut state = self.0.state.lock();
             if self.add(&mut state, holder, 1) {
                 return self.permit(holder, 1);
             }
@@ -126,7 +126,7 @@ impl Pool {
     /// The units that are taken.
     #[must_use]
     pub fn used(&self) -> usize {
-        lock(&self.0.state).used
+        self.0.state.lock().used
     }
 
     /// Whether a newcomer would get little more than the minimum.
@@ -138,7 +138,7 @@ impl Pool {
     /// When a holder was last refused.
     #[must_use]
     pub fn last_refusal(&self) -> Option<Instant> {
-        lock(&self.0.state).refused
+        self.0.state.lock().refused
     }
 
     fn permit(&self, holder: &Holder, units: usize) -> Permit {
@@ -190,7 +190,7 @@ impl Permit {
     /// # Errors
     /// "Too many requests" when they would exceed the holder's share.
     pub fn grow(&mut self, units: usize) -> Result<(), EtcdError> {
-        let mut state = lock(&self.pool.0.state);
+        let mut state = self.pool.0.state.lock();
         if !self.pool.add(&mut state, &self.holder, units) {
             state.refused = Some(runtime::now());
             return Err(EtcdError::TooManyRequests);
@@ -206,7 +206,7 @@ impl Permit {
             return;
         }
         self.units -= units;
-        let mut state = lock(&self.pool.0.state);
+        let mut state = self.pool.0.state.lock();
         state.used -= units;
         match state.held.get_mut(&self.holder) {
             Some(held) if *held > units => *held -= units,
@@ -251,7 +251,7 @@ mod tests {
         assert!(pool.is_used_up());
         drop((permits, later));
         assert_eq!(pool.used(), 0);
-        assert!(lock(&pool.0.state).held.is_empty());
+        assert!(pool.0.state.lock().held.is_empty());
     }
 
     #[test]

@@ -15,17 +15,18 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use super::deadline::within;
 use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
-use super::{ClientMemory, Outgoing, lock};
+use super::{ClientMemory, Outgoing};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::{self, Instant};
@@ -139,7 +140,7 @@ impl ResponseBudget {
                 due: runtime::now() + allowance.write_deadline,
                 client: Arc::clone(client),
             };
-            lock(&allowance.grants).insert(number, grant);
+            allowance.grants.lock().insert(number, grant);
             (Arc::clone(allowance), permit)
         });
         Some(Counted {
@@ -184,7 +185,7 @@ impl Allowance {
     }
 
     fn take_overdue(&self) -> Option<Grant> {
-        let mut grants = lock(&self.grants);
+        let mut grants = self.grants.lock();
         let oldest = grants.first_entry()?;
         (oldest.get().due <= runtime::now()).then(|| oldest.remove())
     }
@@ -207,7 +208,7 @@ impl AsRef<[u8]> for Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         for (allowance, _permit) in &self.permits {
-            lock(&allowance.grants).remove(&self.number);
+            allowance.grants.lock().remove(&self.number);
         }
     }
 }

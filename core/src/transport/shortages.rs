@@ -1,9 +1,11 @@
 //! The pools that a node reports on, for `/readyz` and `quorate status`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Pool, lock};
+use parking_lot::Mutex;
+
+use super::Pool;
 use crate::runtime::{self, Instant};
 
 /// How long a refusal is reported.
@@ -33,19 +35,19 @@ impl Shortages {
     /// Adds a pool of the things called `name`, and returns it.
     #[must_use]
     pub fn watch(&self, name: &'static str, audience: Audience, pool: Pool) -> Pool {
-        lock(&self.0).pools.push((name, audience, pool.clone()));
+        self.0.lock().pools.push((name, audience, pool.clone()));
         pool
     }
 
     /// Notes that a listener has cut or refused a connection for lack of room.
     pub fn note_listener_full(&self) {
-        lock(&self.0).listener_full = Some(runtime::now());
+        self.0.lock().listener_full = Some(runtime::now());
     }
 
     /// Names the pools for clients that are used up, if there are any.
     #[must_use]
     pub fn used_up(&self) -> Option<String> {
-        let watched = lock(&self.0);
+        let watched = self.0.lock();
         let pools = watched.pools.iter();
         let full = pools.filter(|(_, to, pool)| *to == Audience::Clients && pool.is_used_up());
         listed("the room is used up for", full.map(|(name, ..)| *name))
@@ -55,7 +57,7 @@ impl Shortages {
     #[must_use]
     pub fn report(&self) -> Option<String> {
         self.used_up().or_else(|| {
-            let (watched, now) = (lock(&self.0), runtime::now());
+            let (watched, now) = (self.0.lock(), runtime::now());
             let pools = watched.pools.iter();
             let refusals = pools.map(|(name, _, pool)| (*name, pool.last_refusal()));
             let refusals = refusals.chain([("connections", watched.listener_full)]);

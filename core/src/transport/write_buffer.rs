@@ -10,9 +10,10 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::runtime::Stream;
@@ -88,7 +89,7 @@ impl<S: Stream> Gathered<S> {
 
     /// Never contended: a connection uses its stream only while it is polled.
     fn lock(&self) -> MutexGuard<'_, Output<S>> {
-        super::lock(&self.0)
+        self.0.lock()
     }
 }
 
@@ -278,7 +279,7 @@ mod tests {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
             let taken = &bytes[..bytes.len().min(self.width)];
-            self.writes.lock().unwrap().push(taken.to_vec());
+            self.writes.lock().push(taken.to_vec());
             Poll::Ready(Ok(taken.len()))
         }
 
@@ -324,7 +325,7 @@ mod tests {
         };
         assert!(Pin::new(&mut sending).poll(&mut context).is_pending());
         let next_flush = Pin::new(&mut stream).poll_flush(&mut context);
-        let writes = writes.lock().unwrap().clone();
+        let writes = writes.lock().clone();
         (writes, next_flush)
     }
 

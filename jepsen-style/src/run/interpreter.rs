@@ -11,9 +11,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::history::{
     Details, Event, EventKind, History, Operation, Outcome, PairError, Pairing, Process, Value,
@@ -78,10 +80,7 @@ struct Inside {
 
 impl Queue {
     fn push(&self, completion: Completion) {
-        let mut inside = self
-            .inside
-            .lock()
-            .expect("no thread panics while it holds the queue");
+        let mut inside = self.inside.lock();
         inside.completions.push_back(completion);
         if let Some(waker) = inside.waiting.take() {
             waker.wake();
@@ -89,10 +88,7 @@ impl Queue {
     }
 
     fn poll(&self, waker: &Waker) -> Poll<Completion> {
-        let mut inside = self
-            .inside
-            .lock()
-            .expect("no thread panics while it holds the queue");
+        let mut inside = self.inside.lock();
         match inside.completions.pop_front() {
             Some(completion) => Poll::Ready(completion),
             None => {

@@ -23,7 +23,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `seed.rs` | [`Seed`](seed::Seed): the one number of a run, and its labelled streams |
-//! | `host.rs`, `sync.rs` | machines by number; the one way to take a lock |
+//! | `host.rs` | machines by number |
 //! | `engine/` | what the two engines provide |
 //! | `disk/` | a disk that tears, forgets, lies and stalls, for files and for SQLite |
 //! | `net/` | rules about links, and streams that keep them |
@@ -63,7 +63,6 @@ mod process;
 pub mod seed;
 mod simulated_runtime;
 pub mod slowness;
-pub mod sync;
 pub mod trace;
 pub mod world;
 

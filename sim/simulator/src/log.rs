@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::fmt::{Debug, Write};
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -19,7 +20,6 @@ use crate::engine::Engine;
 use crate::host::HostId;
 use crate::observer::Observer;
 use crate::process::with_current;
-use crate::sync::guard;
 
 /// The most lines that are kept.
 const MOST: usize = 50_000;
@@ -47,11 +47,11 @@ impl NodeLog {
     /// The lines that were kept, from the oldest to the newest.
     #[must_use]
     pub fn lines(&self) -> Vec<LogLine> {
-        guard(&self.lines).iter().cloned().collect()
+        self.lines.lock().iter().cloned().collect()
     }
 
     fn push(&self, line: LogLine) {
-        let mut lines = guard(&self.lines);
+        let mut lines = self.lines.lock();
         if lines.len() >= MOST {
             lines.pop_front();
         }

@@ -2,11 +2,12 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 
 use crate::buggify::{PointEffect, Points};
@@ -17,7 +18,6 @@ use crate::net::Network;
 use crate::observer::Observer;
 use crate::seed::Seed;
 use crate::slowness::{ProcessorImpairmentId, Slowness};
-use crate::sync::guard;
 use crate::trace::{Detail, Place, Trace};
 
 /// A machine with its clocks, its disk and its place in the network.
@@ -101,7 +101,7 @@ impl Machine {
 
     /// The clocks of the machine.
     pub fn clock(&self) -> MutexGuard<'_, MachineClock> {
-        guard(&self.clock)
+        self.clock.lock()
     }
 
     /// The network that the machine is plugged into.
@@ -113,19 +113,19 @@ impl Machine {
     /// Stops polling the machine's tasks. Its clocks go on, and its kernel still receives data.
     pub fn pause(&self) {
         self.paused.store(true, Ordering::SeqCst);
-        guard(&self.gate).pauses += 1;
+        self.gate.lock().pauses += 1;
     }
 
     /// How often the machine was paused, which is also the number of the last pause.
     #[must_use]
     pub fn pauses(&self) -> u64 {
-        guard(&self.gate).pauses
+        self.gate.lock().pauses
     }
 
     /// Polls the machine's tasks again.
     pub fn resume(&self) {
         self.paused.store(false, Ordering::SeqCst);
-        std::mem::take(&mut guard(&self.gate).waiting)
+        std::mem::take(&mut self.gate.lock().waiting)
             .into_values()
             .for_each(Waker::wake);
     }
@@ -139,32 +139,32 @@ impl Machine {
     /// From now on a task that is ready waits for up to `longest` before it is polled.
     pub fn slow_down(&self, longest: Duration) -> ProcessorImpairmentId {
         self.slow.store(true, Ordering::SeqCst);
-        guard(&self.slowness).begin(longest)
+        self.slowness.lock().begin(longest)
     }
 
     /// Ends one slowness, and no other.
     pub fn speed_up(&self, begun: ProcessorImpairmentId) {
-        let mut slowness = guard(&self.slowness);
+        let mut slowness = self.slowness.lock();
         slowness.end(begun);
         self.slow.store(!slowness.is_over(), Ordering::SeqCst);
     }
 
     /// Ends every slowness.
     pub fn heal_processor(&self) {
-        guard(&self.slowness).heal();
+        self.slowness.lock().heal();
         self.slow.store(false, Ordering::SeqCst);
     }
 
     /// How many polls of tasks have come late.
     #[must_use]
     pub fn late_polls(&self) -> u64 {
-        guard(&self.slowness).late()
+        self.slowness.lock().late()
     }
 
     /// How long a task that is ready has to wait for the processor. `None` if it runs at once.
     pub(crate) fn next_wait(&self) -> Option<Duration> {
         let slow = self.slow.load(Ordering::SeqCst);
-        slow.then(|| guard(&self.slowness).next_wait()).flatten()
+        slow.then(|| self.slowness.lock().next_wait()).flatten()
     }
 
     /// The most tasks that a process of the machine had at a time.
@@ -181,25 +181,25 @@ impl Machine {
     /// The messages of all panics on the machine, in all its processes.
     #[must_use]
     pub fn panics(&self) -> Vec<String> {
-        guard(&self.panics).clone()
+        self.panics.lock().clone()
     }
 
     /// The time of the first panic on the machine.
     #[must_use]
     pub fn first_panic(&self) -> Option<Duration> {
-        *guard(&self.first_panic)
+        *self.first_panic.lock()
     }
 
     /// Takes the messages of all panics away, for a test that expects one.
     #[must_use]
     pub fn take_panics(&self) -> Vec<String> {
-        std::mem::take(&mut guard(&self.panics))
+        std::mem::take(&mut self.panics.lock())
     }
 
     /// Counts a named action of this machine, such as an attack on another one, and writes it to
     /// the trace.
     pub fn count(&self, deed: &'static str, detail: String, elapsed: Duration) {
-        *guard(&self.deeds).entry(deed).or_default() += 1;
+        *self.deeds.lock().entry(deed).or_default() += 1;
         let place = Place::Host(self.id);
         self.trace
             .record(elapsed, place, deed, Detail::Text(detail));
@@ -208,12 +208,12 @@ impl Machine {
     /// How often each action was [counted](Self::count).
     #[must_use]
     pub fn deeds(&self) -> BTreeMap<&'static str, u64> {
-        guard(&self.deeds).clone()
+        self.deeds.lock().clone()
     }
 
     /// The fault points of this machine.
     pub fn points(&self) -> MutexGuard<'_, Points> {
-        guard(&self.points)
+        self.points.lock()
     }
 
     /// The effect on a task that passes a fault point.
@@ -250,11 +250,11 @@ impl Machine {
     }
 
     pub(crate) fn jitter(&self) -> MutexGuard<'_, SmallRng> {
-        guard(&self.jitter)
+        self.jitter.lock()
     }
 
     pub(crate) fn secrets(&self) -> MutexGuard<'_, SmallRng> {
-        guard(&self.secrets)
+        self.secrets.lock()
     }
 
     /// Whether `task` has to wait because the machine is paused. Its waker is called when the pause
@@ -263,14 +263,14 @@ impl Machine {
         let paused = self.is_paused();
         if paused {
             let waker = context.waker().clone();
-            guard(&self.gate).waiting.insert(task, waker);
+            self.gate.lock().waiting.insert(task, waker);
         }
         paused
     }
 
     /// The number of a new task.
     pub(crate) fn next_task(&self) -> u64 {
-        let mut gate = guard(&self.gate);
+        let mut gate = self.gate.lock();
         gate.tasks += 1;
         gate.tasks
     }
@@ -288,7 +288,7 @@ impl Machine {
             "panic",
             Detail::Text(text.clone()),
         );
-        guard(&self.panics).push(text);
-        guard(&self.first_panic).get_or_insert(elapsed);
+        self.panics.lock().push(text);
+        self.first_panic.lock().get_or_insert(elapsed);
     }
 }

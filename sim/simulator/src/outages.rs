@@ -1,11 +1,11 @@
 //! How a world learns that a machine has lost its power. The loss happens inside the machine: at a
 //! write, or at a fault point.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use crate::sync::guard;
+use parking_lot::Mutex;
 
 /// Where the disks of a world report that their power is gone. All clones are the same place.
 #[derive(Clone, Default)]
@@ -23,7 +23,7 @@ impl Outages {
     /// Reports an outage.
     pub(crate) fn tell(&self) {
         self.inner.happened.store(true, Ordering::SeqCst);
-        if let Some(waiting) = guard(&self.inner.waiting).take() {
+        if let Some(waiting) = self.inner.waiting.lock().take() {
             waiting.wake();
         }
     }
@@ -36,7 +36,7 @@ impl Outages {
     /// Ready if there was an outage since the last call. Otherwise the next outage wakes the
     /// caller.
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<()> {
-        *guard(&self.inner.waiting) = Some(context.waker().clone());
+        *self.inner.waiting.lock() = Some(context.waker().clone());
         if self.take() {
             Poll::Ready(())
         } else {

@@ -11,17 +11,17 @@ use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, TryLockError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_runtime::{Instant, TaskEnd};
 use tokio::sync::oneshot;
 
 use crate::disk::Mount;
 use crate::engine::{MachineTask, Time};
 use crate::machine::Machine;
-use crate::sync::guard;
 
 /// A process, with what its tasks share.
 pub(crate) struct Process {
@@ -66,7 +66,7 @@ impl Process {
     /// does not keep the same order in each run. For example, tokio keeps tasks in lists by the
     /// last bits of their numbers (`OwnedTasks`), and those count the tasks of all simulations.
     fn drop_all(self: &Arc<Self>) {
-        let futures = std::mem::take(&mut *guard(&self.futures));
+        let futures = std::mem::take(&mut *self.futures.lock());
         let _entered = enter(self);
         for future in futures.into_values() {
             if let Some(future) = future.upgrade() {
@@ -82,11 +82,7 @@ struct SharedFuture(Mutex<Option<MachineTask>>);
 impl SharedFuture {
     fn drop_future(&self) {
         // A future that is being polled is dropped by its task.
-        let future = match self.0.try_lock() {
-            Ok(mut held) => held.take(),
-            Err(TryLockError::Poisoned(held)) => held.into_inner().take(),
-            Err(TryLockError::WouldBlock) => None,
-        };
+        let future = self.0.try_lock().and_then(|mut held| held.take());
         // Not under the lock, because a destructor may do anything.
         drop(future);
     }
@@ -168,7 +164,7 @@ pub(crate) struct Abort {
 
 impl Abort {
     fn remember(&self, waker: &Waker) {
-        let mut known = guard(&self.waker);
+        let mut known = self.waker.lock();
         if !known.as_ref().is_some_and(|known| known.will_wake(waker)) {
             *known = Some(waker.clone());
         }
@@ -176,7 +172,7 @@ impl Abort {
 
     pub(crate) fn ask(&self) {
         self.asked.store(true, Ordering::SeqCst);
-        if let Some(waker) = guard(&self.waker).take() {
+        if let Some(waker) = self.waker.lock().take() {
             waker.wake();
         }
     }
@@ -229,7 +225,7 @@ impl ProcessTask {
         let abort = Arc::new(Abort::default());
         let number = process.machine.next_task();
         let shared = Arc::new(SharedFuture(Mutex::new(Some(future))));
-        let mut futures = guard(&process.futures);
+        let mut futures = process.futures.lock();
         futures.insert(number, Arc::downgrade(&shared));
         process.machine.note_tasks(futures.len());
         drop(futures);
@@ -276,7 +272,7 @@ impl ProcessTask {
     /// The process has to be the current one, because a destructor may ask for the time or spawn a
     /// task.
     fn drop_future(&mut self) {
-        guard(&self.process.futures).remove(&self.number);
+        self.process.futures.lock().remove(&self.number);
         let _entered = enter(&self.process);
         self.future.drop_future();
     }
@@ -306,7 +302,7 @@ impl Future for ProcessTask {
             return Poll::Ready(());
         }
         let polled = {
-            let mut held = guard(&this.future.0);
+            let mut held = this.future.0.lock();
             let Some(future) = held.as_mut() else {
                 return Poll::Ready(());
             };

@@ -7,11 +7,12 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::host::HostId;
-use crate::sync::guard;
 
 /// A running digest: FNV-1a over 64 bits. It guards against accidents, and not against adversaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -182,7 +183,7 @@ impl Trace {
 
     /// Adds an event.
     pub fn record(&self, time: Duration, place: Place, kind: &'static str, detail: Detail) {
-        let mut inner = guard(&self.inner);
+        let mut inner = self.inner.lock();
         inner.events += 1;
         let number = inner.events;
         let digest = &mut inner.digest;
@@ -210,19 +211,20 @@ impl Trace {
     /// The digest of all events so far.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        guard(&self.inner).digest
+        self.inner.lock().digest
     }
 
     /// The number of events so far.
     #[must_use]
     pub fn events(&self) -> u64 {
-        guard(&self.inner).events
+        self.inner.lock().events
     }
 
     /// The events that were kept, a line each, from the oldest to the newest.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        guard(&self.inner)
+        self.inner
+            .lock()
             .kept
             .iter()
             .map(Event::to_string)

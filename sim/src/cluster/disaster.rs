@@ -21,7 +21,6 @@ use super::service::SharedOperator;
 use crate::disk::CrashMode;
 use crate::engine::Engine;
 use crate::host::HostId;
-use crate::sync::guard;
 use crate::trace::Place;
 use crate::world::World;
 
@@ -62,7 +61,7 @@ impl Rescue {
                     .recover(None);
                 let line = recovered.map_err(text)?.line;
                 let lines = others.into_iter().map(|host| (host, line.clone()));
-                guard(operator).own.extend(lines);
+                operator.lock().own.extend(lines);
             }
             Self::Restore(file) => {
                 let mut file = Import::open(Cursor::new(file), Sealing::Hashed).map_err(text)?;
@@ -113,7 +112,7 @@ impl<E: Engine> Cluster<'_, E> {
             Disaster::LostCluster => 0,
         });
         {
-            let mut operator = guard(&self.operator);
+            let mut operator = self.operator.lock();
             operator.own.clear();
             operator.later.extend(&self.nodes);
             operator.rescue = Some((first, rescue));

@@ -15,17 +15,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use parking_lot::Mutex;
 use quorate::kubernetes::Error;
 use quorate::kubernetes::host::{Credential, Host, MachineChange, Process, Program, Request};
 use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
 use crate::host::HostId;
-use crate::sync::guard;
 
 /// The beginnings of the names of all files that a worker may have in `pki`.
 const WORKER_KEYS: [&str; 4] = ["kubelet.", "kubelet-server.", "proxy.", "dns."];
@@ -173,10 +173,10 @@ impl Host for Machine {
             run.first_authorization = read(flag(arguments, "--authorization-config"))?;
             run.accounts_key = read(flag(arguments, "--service-account-signing-key-file"))?;
         }
-        let is_first = guard(&self.running).insert(program);
+        let is_first = self.running.lock().insert(program);
         assert!(is_first, "{program} runs twice on {}", self.host);
         run.id = {
-            let mut fakes = guard(&self.fakes);
+            let mut fakes = self.fakes.lock();
             fakes.starts += 1;
             fakes.starts
         };
@@ -189,7 +189,7 @@ impl Host for Machine {
             running: Arc::clone(&self.running),
         };
         // After `process`, whose drop in a panic needs the lock.
-        let mut fakes = guard(&self.fakes);
+        let mut fakes = self.fakes.lock();
         fakes.runs.insert(process.key, run);
         fakes.assert_no_skew();
         Ok(Box::new(process))
@@ -226,7 +226,7 @@ impl Host for Machine {
 
 impl Machine {
     fn respond(&self, request: &Request) -> Option<(u16, String)> {
-        let mut fakes = guard(&self.fakes);
+        let mut fakes = self.fakes.lock();
         let is_asked = |(host, program): &(HostId, Program)| match request.authority {
             Some(_) => {
                 *program == Program::ApiServer && host.ip() == request.address.ip().to_string()
@@ -282,14 +282,14 @@ struct FakeProcess {
 impl Process for FakeProcess {
     fn terminate(&mut self) {
         let steps = runtime::random() % 8;
-        let mut fakes = guard(&self.fakes);
+        let mut fakes = self.fakes.lock();
         if let Some(run) = fakes.runs.get_mut(&self.key).filter(|run| !run.hangs) {
             run.steps_to_end = Some(steps);
         }
     }
 
     fn kill(&mut self) {
-        if let Some(run) = guard(&self.fakes).runs.get_mut(&self.key) {
+        if let Some(run) = self.fakes.lock().runs.get_mut(&self.key) {
             run.steps_to_end = Some(0);
         }
     }
@@ -308,7 +308,7 @@ impl Process for FakeProcess {
             !has_expired(self.expires),
             "the certificate of {program} has expired"
         );
-        let mut fakes = guard(&self.fakes);
+        let mut fakes = self.fakes.lock();
         let may_fail = !fakes.is_healed;
         let run = fakes.runs.get_mut(&self.key)?;
         if let Some(steps) = &mut run.steps_to_end {
@@ -336,7 +336,7 @@ impl Process for FakeProcess {
 
 impl Drop for FakeProcess {
     fn drop(&mut self) {
-        guard(&self.running).remove(&self.key.1);
-        guard(&self.fakes).runs.retain(|_, run| run.id != self.id);
+        self.running.lock().remove(&self.key.1);
+        self.fakes.lock().runs.retain(|_, run| run.id != self.id);
     }
 }

@@ -23,7 +23,6 @@ use crate::faults::{Fault, Intrusion, Liar, LinkFault, Shape};
 use crate::host::HostId;
 use crate::intruders::{INTRUDERS, Ports, Standing, Visit, bother, join_to_lie, lie, stolen};
 use crate::seed::Seed;
-use crate::sync::guard;
 use crate::trace::Place;
 use crate::world::{Outcome, Pending, SimulatedTime as _, World as _};
 
@@ -121,7 +120,7 @@ impl<E: Engine> Cluster<'_, E> {
             peers: self
                 .nodes
                 .iter()
-                .map(|host| guard(&self.operator).peer_address(*host))
+                .map(|host| self.operator.lock().peer_address(*host))
                 .collect(),
             clients: clients
                 .map(|host| format!("{}:{CLIENT_PORT}", host.ip()))

@@ -16,7 +16,6 @@ use super::service::SharedOperator;
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::liveness::NotYet;
-use crate::sync::guard;
 
 /// The number of programs on a worker.
 const WORKER_PROGRAMS: usize = 4;
@@ -25,9 +24,9 @@ const ALL_PROGRAMS: usize = 7;
 
 /// Starts Kubernetes beside a node.
 pub(super) fn start(node: Arc<NodeHandle>, host: HostId, operator: &SharedOperator) -> Kubernetes {
-    let fakes = Arc::clone(&guard(operator).fakes);
-    let is_worker = guard(operator).worker == Some(host);
-    let versions = guard(&fakes).installed.get(&host).copied();
+    let fakes = Arc::clone(&operator.lock().fakes);
+    let is_worker = operator.lock().worker == Some(host);
+    let versions = fakes.lock().installed.get(&host).copied();
     let versions = versions.unwrap_or(Versions::FIRST);
     let local = Local {
         directory: node.config().data_dir.join(KUBERNETES),
@@ -62,17 +61,15 @@ impl<E: Engine> Cluster<'_, E> {
     /// Whether the machine joins as a worker.
     #[must_use]
     pub fn is_worker(&self, host: HostId) -> bool {
-        guard(&self.operator).worker == Some(host)
+        self.operator.lock().worker == Some(host)
     }
 
     /// Installs these minor versions of the control plane and of the kubelet on a machine. Its node
     /// takes them at its next start.
     pub fn install_kubernetes(&mut self, number: u16, api: u32, kubelet: u32) {
-        let fakes = Arc::clone(&guard(&self.operator).fakes);
+        let fakes = Arc::clone(&self.operator.lock().fakes);
         let versions = Versions { api, kubelet };
-        guard(&fakes)
-            .installed
-            .insert(HostId::new(number), versions);
+        fakes.lock().installed.insert(HostId::new(number), versions);
     }
 
     /// Checks that all programs run, with the same keys, and that the Nodes are the members.
@@ -83,8 +80,8 @@ impl<E: Engine> Cluster<'_, E> {
         let Some(first) = self.nodes.iter().find_map(|host| self.inner(*host)) else {
             return Err(NotYet::Kubernetes("no node is up".to_owned()));
         };
-        let fakes = Arc::clone(&guard(&self.operator).fakes);
-        let checked = self.check_programs(&guard(&fakes), &first.replica().peers().view());
+        let fakes = Arc::clone(&self.operator.lock().fakes);
+        let checked = self.check_programs(&fakes.lock(), &first.replica().peers().view());
         checked.map_err(NotYet::Kubernetes)
     }
 

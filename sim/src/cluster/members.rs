@@ -14,7 +14,6 @@ use crate::engine::Engine;
 use crate::faults::{Damage, Fault, MemberChange};
 use crate::host::HostId;
 use crate::liveness::{NodeStatus, NotYet, Presence};
-use crate::sync::guard;
 use crate::trace::Place;
 use crate::world::{Outcome, Pending, SimulatedTime, World};
 
@@ -238,7 +237,7 @@ impl<E: Engine> Cluster<'_, E> {
             return Outcome::Skipped("all machines are members");
         };
         self.nodes.push(host);
-        guard(&self.operator).later.insert(host);
+        self.operator.lock().later.insert(host);
         self.request(host, Goal::Join);
         self.world.start(host)
     }
@@ -248,10 +247,10 @@ impl<E: Engine> Cluster<'_, E> {
         let machines = (1..=self.options.nodes + self.options.reserve).map(HostId::new);
         let free = machines.filter(|host| !self.nodes.contains(host));
         let rivals: BTreeSet<HostId> = free.take(2).collect();
-        if rivals.len() < 2 || !guard(&self.operator).rivals.is_empty() {
+        if rivals.len() < 2 || !self.operator.lock().rivals.is_empty() {
             return Outcome::Skipped("there are no two free machines");
         }
-        guard(&self.operator).rivals = rivals;
+        self.operator.lock().rivals = rivals;
         let _ = self.join_one();
         self.join_one()
     }
@@ -260,8 +259,8 @@ impl<E: Engine> Cluster<'_, E> {
     fn move_address(&mut self, host: HostId) -> Outcome {
         let outcome = self.restart(host);
         if outcome == Outcome::Installed {
-            *guard(&self.operator).moves.entry(host).or_default() += 1;
-            let address = guard(&self.operator).peer_address(host);
+            *self.operator.lock().moves.entry(host).or_default() += 1;
+            let address = self.operator.lock().peer_address(host);
             self.world
                 .count(Place::Host(host), "address-changed", address);
         }
@@ -270,7 +269,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Tells a node to stop gracefully. Its service starts it again.
     fn restart(&mut self, host: HostId) -> Outcome {
-        if self.inner(host).is_none() || !guard(&self.operator).stop(host) {
+        if self.inner(host).is_none() || !self.operator.lock().stop(host) {
             return Outcome::Skipped("is not up");
         }
         self.world
@@ -327,7 +326,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// Plans to replace a member. The machine needs a join line of its own, because the cluster's
     /// first line names only the first member, which may be the lost one.
     fn request_replacement(&mut self, host: HostId, member: u64) {
-        let mut operator = guard(&self.operator);
+        let mut operator = self.operator.lock();
         operator.own.remove(&host);
         operator.later.insert(host);
         drop(operator);
@@ -392,14 +391,14 @@ impl<E: Engine> Cluster<'_, E> {
         };
         self.world
             .count(Place::Host(request.host), done, String::new());
-        guard(&self.operator).rivals.remove(&request.host);
+        self.operator.lock().rivals.remove(&request.host);
         if matches!(request.what, Goal::Leave(_) | Goal::Remove(_)) {
             // The data of a former member is of no use. The machine can join again, as another
             // member.
             let _ = self.world.kill(request.host);
             let _ = self.world.wipe(request.host);
             self.nodes.retain(|host| *host != request.host);
-            let mut operator = guard(&self.operator);
+            let mut operator = self.operator.lock();
             operator.own.remove(&request.host);
             operator.later.insert(request.host);
         }
@@ -427,12 +426,12 @@ impl<E: Engine> Cluster<'_, E> {
             // The operator acts on a refusal once. Otherwise each new line would be taken away
             // again, before the machine has tried it.
             let waiting = NodeState::Starting(STARTING.to_owned());
-            guard(&self.registry).insert(host, waiting);
+            self.registry.lock().insert(host, waiting);
         }
         let namesake = refused(TAKEN).then(|| host.to_string());
         if refused(USED_UP) {
-            guard(&operator).own.remove(&host);
-            if guard(&operator).rivals.remove(&host) {
+            operator.lock().own.remove(&host);
+            if operator.lock().rivals.remove(&host) {
                 self.world
                     .count(Place::Host(host), "second-join-refused", String::new());
             }
@@ -447,7 +446,7 @@ impl<E: Engine> Cluster<'_, E> {
                     if let Some(name) = namesake {
                         remove_named(&inner, &name).await;
                     }
-                    let has_line = guard(&operator).own.contains_key(&host);
+                    let has_line = operator.lock().own.contains_key(&host);
                     removed && (has_line || make_line(&inner, host, &operator).await)
                 }
             }
@@ -458,23 +457,23 @@ impl<E: Engine> Cluster<'_, E> {
 
 /// Makes a join line for one machine.
 async fn make_line(inner: &NodeHandle, host: HostId, operator: &SharedOperator) -> bool {
-    if guard(operator).rivals.contains(&host) {
+    if operator.lock().rivals.contains(&host) {
         return make_line_for_rivals(inner, host, operator).await;
     }
     let made = inner.invite(invitation(1, host.to_string())).await;
-    made.map(|(line, _)| guard(operator).own.insert(host, line))
+    made.map(|(line, _)| operator.lock().own.insert(host, line))
         .is_ok()
 }
 
 /// Makes one line for both rivals, unless they have it.
 async fn make_line_for_rivals(inner: &NodeHandle, host: HostId, operator: &SharedOperator) -> bool {
-    if guard(operator).own.contains_key(&host) {
+    if operator.lock().own.contains_key(&host) {
         return true;
     }
     let Ok((line, _)) = inner.invite(invitation(1, String::new())).await else {
         return false;
     };
-    let mut operator = guard(operator);
+    let mut operator = operator.lock();
     for rival in operator.rivals.clone() {
         operator.own.entry(rival).or_insert_with(|| line.clone());
     }

@@ -61,7 +61,6 @@ use crate::liveness::{NodeStatus, NotYet, converged};
 use crate::net::{Effect, Rule, groups};
 use crate::options::Options;
 use crate::seed::Seed;
-use crate::sync::guard;
 use crate::trace::Keep;
 use crate::world::{Outcome, SimulatedTime, SimulatedWorld, World, simulate};
 
@@ -130,7 +129,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
         let registry: Registry = Arc::default();
         let operator: SharedOperator = Arc::default();
-        guard(&operator).worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));
+        operator.lock().worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));
         let timing = Timing::new(options.heartbeat).trimmed(options.trimming);
         let machines = (1..=options.nodes + options.reserve).map(HostId::new);
         // The machines in reserve have the disks and clocks of the others.
@@ -156,7 +155,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 world.machine(host).clock().build(*error);
             }
             if host.number() > options.nodes {
-                guard(&operator).later.insert(host);
+                operator.lock().later.insert(host);
             }
         }
         let delay = Effect::Delay {
@@ -369,8 +368,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let _ = self.world.heal();
         self.outages.clear();
         self.intruders.end();
-        let fakes = Arc::clone(&guard(&self.operator).fakes);
-        guard(&fakes).is_healed = true;
+        let fakes = Arc::clone(&self.operator.lock().fakes);
+        fakes.lock().is_healed = true;
         self.unhealthy = Some(BTreeMap::new());
         for host in self.world.suspect().clone() {
             match self.refusal(host) {

@@ -19,7 +19,6 @@ use crate::engine::Engine;
 use crate::faults::Fault;
 use crate::host::HostId;
 use crate::progress::{Conditions, Hosts, Progress, Stall, Voters};
-use crate::sync::guard;
 use crate::world::{Pending, SimulatedTime, World};
 
 /// The key that a probe deletes and reads. Nobody writes it, so a probe changes no revision.
@@ -46,7 +45,7 @@ impl<E: Engine> Cluster<'_, E> {
         self.probing = Some(Probing {
             progress: Progress::within(bound),
             in_flight: Vec::new(),
-            starts: guard(&self.operator).starts.clone(),
+            starts: self.operator.lock().starts.clone(),
             stall: None,
         });
     }
@@ -155,7 +154,7 @@ impl<E: Engine> Cluster<'_, E> {
         });
         let mut conditions = self.conditions();
         // A machine may have lost its power and got it back since the last look.
-        let starts = guard(&self.operator).starts.clone();
+        let starts = self.operator.lock().starts.clone();
         let stayed_up = |host: &HostId| starts.get(host) == probing.starts.get(host);
         conditions.able.retain(stayed_up);
         probing.starts = starts;

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future as _, poll_fn};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::etcd::ApiSettings;
 use quorate::join::JoinLine;
 use quorate::kubernetes::Ending;
@@ -27,7 +28,6 @@ use super::kubernetes;
 use super::requests::TIMEOUT;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
-use crate::sync::guard;
 
 /// The first port for other members on each machine.
 const PEER_PORT: u16 = 7001;
@@ -115,24 +115,30 @@ pub(super) async fn run_service(
     registry: Registry,
     operator: SharedOperator,
 ) {
-    guard(&registry).insert(host, NodeState::Starting(STARTING.to_owned()));
-    *guard(&operator).starts.entry(host).or_default() += 1;
-    let rescue = guard(&operator).rescue.take_if(|(at, _)| *at == host);
+    registry
+        .lock()
+        .insert(host, NodeState::Starting(STARTING.to_owned()));
+    *operator.lock().starts.entry(host).or_default() += 1;
+    let rescue = operator.lock().rescue.take_if(|(at, _)| *at == host);
     if let Some((_, rescue)) = rescue {
         let mut config = config(host, &settings);
-        guard(&operator).address(host, &mut config);
+        operator.lock().address(host, &mut config);
         if let Err(reason) = rescue.perform(&config, &operator) {
-            guard(&registry).insert(host, NodeState::Starting(reason));
+            registry.lock().insert(host, NodeState::Starting(reason));
             return;
         }
     }
     let show = |error: &NodeError| {
-        guard(&registry).insert(host, NodeState::Starting(error.to_string()));
+        registry
+            .lock()
+            .insert(host, NodeState::Starting(error.to_string()));
     };
     loop {
         match start_node(host, &settings, &operator).await {
             Ok(mut node) => {
-                guard(&registry).insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
+                registry
+                    .lock()
+                    .insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
                 let supervised = settings
                     .kubernetes
                     .then(|| kubernetes::start(node.handle(), host, &operator));
@@ -140,14 +146,16 @@ pub(super) async fn run_service(
                     invite(&node, &operator).await;
                 }
                 let stop = Arc::new(Notify::new());
-                guard(&operator).stops.insert(host, Arc::clone(&stop));
+                operator.lock().stops.insert(host, Arc::clone(&stop));
                 match failed_or_stopped(&mut node, &stop).await {
                     Some(error) => show(&error),
                     None => drop(
-                        guard(&registry).insert(host, NodeState::Starting(STARTING.to_owned())),
+                        registry
+                            .lock()
+                            .insert(host, NodeState::Starting(STARTING.to_owned())),
                     ),
                 }
-                guard(&operator).stops.remove(&host);
+                operator.lock().stops.remove(&host);
                 if let Some(supervised) = supervised {
                     supervised.stop(Ending::Stopped).await;
                 }
@@ -177,9 +185,9 @@ async fn start_node(
     operator: &SharedOperator,
 ) -> Result<Node, NodeError> {
     let mut config = config(host, settings);
-    guard(operator).address(host, &mut config);
+    operator.lock().address(host, &mut config);
     let (later, made) = {
-        let operator = guard(operator);
+        let operator = operator.lock();
         (operator.later.contains(&host), operator.general.is_some())
     };
     // Once there is a cluster, this machine joins it like any other.
@@ -190,7 +198,7 @@ async fn start_node(
     if !matches!(identity, Ok(Found::File)) {
         let line = loop {
             let found = {
-                let operator = guard(operator);
+                let operator = operator.lock();
                 let general = operator.general.as_ref().filter(|_| !later);
                 operator.own.get(&host).or(general).cloned()
             };
@@ -202,7 +210,7 @@ async fn start_node(
         // An operator copies the line as text.
         let line =
             JoinLine::parse(&line.encode()).expect("a node reads the lines that nodes write");
-        let role = match guard(operator).worker == Some(host) {
+        let role = match operator.lock().worker == Some(host) {
             true => RoleWanted::Spare,
             false => RoleWanted::Any,
         };
@@ -213,9 +221,9 @@ async fn start_node(
 
 /// Asks the first node to make the line with which all others join.
 async fn invite(node: &Node, operator: &SharedOperator) {
-    while guard(operator).general.is_none() {
+    while operator.lock().general.is_none() {
         match node.handle().invite(invitation(1_000, String::new())).await {
-            Ok((made, _)) => guard(operator).general = Some(made),
+            Ok((made, _)) => operator.lock().general = Some(made),
             Err(_) => runtime::sleep(RETRY).await,
         }
     }

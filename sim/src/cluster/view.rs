@@ -13,7 +13,6 @@ use crate::engine::Engine;
 use crate::host::HostId;
 use crate::invariants::{Finding, Violation};
 use crate::liveness::{NodeStatus, NotYet, Presence, converged, states_equal};
-use crate::sync::guard;
 use crate::world::{SimulatedTime, World};
 
 /// The most tasks of a node at a time. Each task takes memory, so their number has to be bounded,
@@ -51,7 +50,7 @@ impl<E: Engine> Cluster<'_, E> {
         if !self.world.is_running(host) {
             return None;
         }
-        match guard(&self.registry).get(&host) {
+        match self.registry.lock().get(&host) {
             Some(NodeState::Up(inner)) => inner.upgrade(),
             Some(NodeState::Starting(_)) | None => None,
         }
@@ -131,7 +130,7 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     pub(super) fn status_of(&self, host: HostId) -> NodeStatus {
-        let presence = match guard(&self.registry).get(&host) {
+        let presence = match self.registry.lock().get(&host) {
             _ if !self.world.is_running(host) => Presence::Down,
             Some(NodeState::Up(_)) => Presence::Up,
             Some(NodeState::Starting(why)) => Presence::Starting(why.clone()),

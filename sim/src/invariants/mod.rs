@@ -66,16 +66,16 @@ mod token_once;
 mod violation;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::event::Event;
 
 pub use self::ledger::{Configuration, Ledger, Standing};
 pub use self::violation::{EntryId, Violation};
 
 use crate::host::HostId;
-use crate::sync::guard;
 
 /// An event of a node, with what was known before.
 #[derive(Debug)]
@@ -199,30 +199,30 @@ impl InvariantObserver {
     /// A recovery or a restore begins a new history, of which the old one promises nothing.
     /// Findings and counts stay. The new log has the old entries up to index `inherited`.
     pub fn begin_history(&self, inherited: u64) {
-        let mut inner = guard(&self.inner);
+        let mut inner = self.inner.lock();
         inner.inherited = inherited;
         (inner.ledger, inner.invariants) = (Ledger::default(), all());
     }
 
     /// A process starts on a machine.
     pub fn begin(&self, host: HostId) {
-        guard(&self.inner).ledger.begin(host);
+        self.inner.lock().ledger.begin(host);
     }
 
     /// The disk of a machine was replaced, so nothing is expected of it any more.
     pub fn forget(&self, host: HostId) {
-        guard(&self.inner).ledger.forget(host);
+        self.inner.lock().ledger.forget(host);
     }
 
     /// The disk of a machine may hold anything from here on, until it is replaced. Its data has to
     /// be on other disks.
     pub fn excuse(&self, host: HostId) {
-        guard(&self.inner).ledger.excuse(host);
+        self.inner.lock().ledger.excuse(host);
     }
 
     /// Hands an event of a node to the invariants.
     pub fn see(&self, time: Duration, host: HostId, event: &Event) {
-        let mut inner = guard(&self.inner);
+        let mut inner = self.inner.lock();
         let Inner {
             ledger,
             invariants,
@@ -259,7 +259,7 @@ impl InvariantObserver {
     /// majorities then, and the cluster survives fewer failures than it reports.
     #[must_use]
     pub fn is_joint(&self) -> bool {
-        let inner = guard(&self.inner);
+        let inner = self.inner.lock();
         let newest = inner.ledger.configuration(u64::MAX);
         newest.is_some_and(Configuration::is_joint)
     }
@@ -267,7 +267,7 @@ impl InvariantObserver {
     /// Whether the newest configuration that a node has applied has a quorum without these members.
     #[must_use]
     pub fn survives(&self, lost: &BTreeSet<u64>) -> bool {
-        let inner = guard(&self.inner);
+        let inner = self.inner.lock();
         let newest = inner.ledger.configuration(u64::MAX);
         newest.is_some_and(|configuration| configuration.survives(lost))
     }
@@ -275,31 +275,31 @@ impl InvariantObserver {
     /// The newest configuration that a node has applied.
     #[must_use]
     pub fn configuration(&self) -> Option<Configuration> {
-        guard(&self.inner).ledger.configuration(u64::MAX).cloned()
+        self.inner.lock().ledger.configuration(u64::MAX).cloned()
     }
 
     /// All violations, from the first to the last.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        guard(&self.inner).findings.clone()
+        self.inner.lock().findings.clone()
     }
 
     /// How often each kind of event was reported. Recovery paths are counted by name.
     #[must_use]
     pub fn told(&self) -> BTreeMap<&'static str, u64> {
-        guard(&self.inner).told.clone()
+        self.inner.lock().told.clone()
     }
 
     /// The member whose log was last opened on a machine, even if its disk was replaced since.
     #[must_use]
     pub fn member(&self, host: HostId) -> Option<u64> {
-        guard(&self.inner).ledger.standing(host).node
+        self.inner.lock().ledger.standing(host).node
     }
 
     /// The highest index that any node has applied.
     #[must_use]
     pub fn highest_applied(&self) -> u64 {
-        guard(&self.inner).ledger.highest_applied().1
+        self.inner.lock().ledger.highest_applied().1
     }
 }
 

@@ -6,10 +6,11 @@
 //! command does nothing in a later term, because the next leader has started the lease again. It
 //! also names the grant, because a client may have revoked the lease and granted its id again.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
 use super::renewal_relay::{RenewalRelay, Renewed, as_root};
@@ -83,10 +84,6 @@ impl LeaseKeeper {
         }
     }
 
-    fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
-        self.leading.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs `act` with an up-to-date clock; `None` if this node does not lead.
     async fn with_clock<T>(
         &self,
@@ -95,11 +92,11 @@ impl LeaseKeeper {
         loop {
             let term = self.replica.term();
             if !self.replica.leads() {
-                *self.leading() = None;
+                *self.leading.lock() = None;
                 return Ok(None);
             }
             {
-                let mut leading = self.leading();
+                let mut leading = self.leading.lock();
                 if let Some(leading) = leading.as_mut().filter(|leading| leading.term == term)
                     && leading.catch_up(runtime::now())
                 {
@@ -112,7 +109,7 @@ impl LeaseKeeper {
             };
             // If another task has started a clock first, that clock is kept: it may have renewed a
             // lease already.
-            self.leading().get_or_insert(started);
+            self.leading.lock().get_or_insert(started);
         }
     }
 

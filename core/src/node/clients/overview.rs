@@ -4,10 +4,11 @@
 //! and what programs have logged. All requests of one second share one round of calls to members.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
@@ -50,7 +51,7 @@ impl Overview {
     pub(crate) async fn json(&self) -> String {
         let (status, kubernetes) = self.cluster().await;
         let name = self.node.members.view().name(self.node.identity().node);
-        let (recent, now) = (self.recent(), runtime::now());
+        let (recent, now) = (self.recent.lock(), runtime::now());
         let data = json!({
             "node": { "name": name, "version": env!("CARGO_PKG_VERSION") },
             "status": status,
@@ -74,7 +75,7 @@ impl Overview {
     async fn record_roles(&self) -> Infallible {
         loop {
             let roles = self.roles();
-            self.recent().note_roles(runtime::now(), roles);
+            self.recent.lock().note_roles(runtime::now(), roles);
             runtime::next_round(ROLE_INTERVAL).await;
         }
     }
@@ -91,13 +92,9 @@ impl Overview {
                 sync_time: syncs.sum(),
                 database_bytes: bytes.ok().filter(|bytes| *bytes > 0),
             };
-            self.recent().note_reading(reading);
+            self.recent.lock().note_reading(reading);
             runtime::sleep(SAMPLE_INTERVAL).await;
         }
-    }
-
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn roles(&self) -> Roles {

@@ -4,9 +4,10 @@
 //! whichever streams they come from.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -74,7 +75,7 @@ impl RenewalRelay {
     ) -> Result<Renewed, EtcdError> {
         let (reply, renewed) = oneshot::channel();
         let is_new_call = {
-            let mut lanes = self.lanes();
+            let mut lanes = self.lanes.lock();
             let lane = lanes.entry(leader).or_default();
             if lane.waiting.len() == lane.waiting.capacity() {
                 // Cancelled renewals must not make the queue grow.
@@ -92,10 +93,6 @@ impl RenewalRelay {
         renewed.await.map_err(|_failed| EtcdError::LeaderChanged)
     }
 
-    fn lanes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Lane>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes call after call until no renewal waits.
     async fn run(self: Arc<Self>, leader: NodeId) {
         while let Some(batch) = self.next_batch(leader) {
@@ -105,7 +102,7 @@ impl RenewalRelay {
     }
 
     fn next_batch(&self, leader: NodeId) -> Option<Vec<Waiting>> {
-        let mut lanes = self.lanes();
+        let mut lanes = self.lanes.lock();
         let lane = lanes.get_mut(&leader)?;
         let (mut batch, mut renewals) = (Vec::new(), 0);
         while renewals < CALL_RENEWALS

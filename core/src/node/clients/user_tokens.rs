@@ -14,12 +14,12 @@
 //! its own clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::ids::{ClusterId, NodeId};
@@ -166,7 +166,7 @@ impl UserTokens {
     /// The owner of a token, if it is valid. An unseen token needs [`Self::read_clock`] first.
     pub(crate) fn owner(&self, view: &MemberView, token: &str) -> Option<Caller> {
         let now = runtime::now();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if let Some(known) = seen.get_mut(&hash(token)) {
             if known.until <= now || signer(view, &known.signer).is_none() {
                 return None;
@@ -207,24 +207,20 @@ impl UserTokens {
             report.map(|report| WallTime::from_millis(report.wall_ms))
         };
         let time = time.or_else(|| self.clock_of(signer, Duration::MAX));
-        let mut clocks = self.clocks();
+        let mut clocks = self.clocks.lock();
         clocks.retain(|node, _| view.members.contains_key(node));
         clocks.insert(signer, (runtime::now(), time.unwrap_or_else(runtime::wall)));
     }
 
-    fn clocks(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, WallTime)>> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The present time by a signer's clock, if its last reading is younger than `oldest`.
     fn clock_of(&self, signer: NodeId, oldest: Duration) -> Option<WallTime> {
-        let (at, time) = self.clocks().get(&signer).copied()?;
+        let (at, time) = self.clocks.lock().get(&signer).copied()?;
         let age = runtime::now() - at;
         (age < oldest).then(|| time + age)
     }
 
     fn remember(&self, token: &str, owner: Caller, signer: Bytes) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.len() >= REMEMBERED {
             let now = runtime::now();
             seen.retain(|_, known| known.until > now);
@@ -277,7 +273,7 @@ mod tests {
     fn knowing(ahead: Duration) -> UserTokens {
         let tokens = UserTokens::new();
         let reading = (runtime::now(), runtime::wall() + ahead);
-        tokens.clocks().insert(NodeId(1), reading);
+        tokens.clocks.lock().insert(NodeId(1), reading);
         tokens
     }
 
@@ -352,7 +348,7 @@ mod tests {
         for number in 0..REMEMBERED + 10 {
             tokens.remember(&number.to_string(), ann(), Bytes::new());
         }
-        assert_eq!(tokens.seen.lock().unwrap().len(), REMEMBERED);
+        assert_eq!(tokens.seen.lock().len(), REMEMBERED);
     }
 
     #[test]
@@ -360,7 +356,7 @@ mod tests {
         let (tokens, voter) = (UserTokens::new(), view(Role::Voter));
         let token = tokens.issue(ClusterId(1), &key(1), &ann());
         let pass = |time: Duration| {
-            for seen in tokens.seen.lock().unwrap().values_mut() {
+            for seen in tokens.seen.lock().values_mut() {
                 seen.until -= time;
             }
         };

@@ -1,6 +1,6 @@
 //! The data directory of a running node, and the record of the node that is kept there.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use crate::ids::LogIndex;
 use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord, Unfit};
@@ -23,18 +23,14 @@ impl RecordFile {
         &self.directory
     }
 
-    fn record(&self) -> MutexGuard<'_, NodeRecord> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether this node has a log and a state. A spare has neither.
     pub(crate) fn holds_log(&self) -> bool {
-        self.record().holds_log
+        self.record.lock().holds_log
     }
 
     /// The index of the member view for which the log was created.
     pub(crate) fn log_created_at(&self) -> LogIndex {
-        self.record().elects_from
+        self.record.lock().elects_from
     }
 
     /// Records whether this node has a log and a state.
@@ -64,11 +60,12 @@ impl RecordFile {
         if let Err(error) = self.write(|record| record.unfit = Some(reason)) {
             tracing::error!(%error, "cannot write down that this directory must not be used again");
         }
-        self.directory.unfit(self.record().name.clone(), reason)
+        self.directory
+            .unfit(self.record.lock().name.clone(), reason)
     }
 
     fn write(&self, change: impl FnOnce(&mut NodeRecord)) -> Result<(), DirectoryError> {
-        let mut record = self.record();
+        let mut record = self.record.lock();
         let mut changed = record.clone();
         change(&mut changed);
         self.directory.write_identity(&changed)?;

@@ -1,8 +1,10 @@
 //! The member view of a running node: read from its state or received from the leader, and kept on
 //! disk for the next start.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::event::Event;
 use crate::ids::NodeId;
@@ -140,7 +142,7 @@ impl KnownMembers {
     /// # Errors
     /// When the view cannot be written.
     pub(crate) fn keep(&self) -> std::io::Result<Arc<MemberView>> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         let view = self.view();
         if !same_members(&view, &kept) {
             self.files.keep_view(&view)?;

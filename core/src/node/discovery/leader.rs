@@ -1,9 +1,10 @@
 //! The one source for who leads: Raft or the member view, corrected by probes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::addresses;
@@ -68,10 +69,6 @@ impl Leader {
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, LeaderTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn local(&self) -> Local {
         let view = self.replica.peers().view();
         Local {
@@ -88,7 +85,7 @@ impl Leader {
     /// The most likely leader. Sends no probe.
     pub(crate) fn get(&self) -> Option<NodeId> {
         let local = self.local();
-        self.table().leader(local)
+        self.table.lock().leader(local)
     }
 
     /// Where a leader's decision is made now.
@@ -118,11 +115,11 @@ impl Leader {
                     let timeout = self.replica.timing().election().1;
                     let claims = self.probe(voters.into_iter().collect(), timeout).await;
                     let view = self.replica.peers().view();
-                    self.table().confirm(self.me(), &view, &claims);
+                    self.table.lock().confirm(self.me(), &view, &claims);
                     *probed = Some(runtime::now());
                 }
                 let local = self.local();
-                if let Some(leader) = self.table().confirmed(local) {
+                if let Some(leader) = self.table.lock().confirmed(local) {
                     return leader;
                 }
             }
@@ -137,7 +134,7 @@ impl Leader {
         let timeout = self.replica.timing().request_timeout();
         let claims = self.probe(holders, timeout).await;
         let view = self.replica.peers().view();
-        self.table().record(self.me(), &view, &claims);
+        self.table.lock().record(self.me(), &view, &claims);
     }
 
     /// Sends one round of probes, and learns the addresses in the responses.

@@ -8,9 +8,10 @@
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::{FutureExt as _, Shared};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::ids::NodeId;
@@ -66,13 +67,7 @@ impl PeerPort {
 
     /// The addresses that this node advertises now, the best first.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.advertised().clone()
-    }
-
-    fn advertised(&self) -> MutexGuard<'_, Vec<String>> {
-        self.advertised
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.advertised.lock().clone()
     }
 
     /// At a start: opens the port if members on other machines expect that. The address in the
@@ -138,7 +133,7 @@ impl PeerPort {
             let _ = closed.server.send(Arc::from(listener));
         }
         tracing::info!(address, "the peer port is open to the network");
-        *self.advertised() = vec![address];
+        *self.advertised.lock() = vec![address];
         Ok(())
     }
 }

@@ -7,9 +7,10 @@
 //! Free pages and compacted history do not count, so a compaction is enough to get below the quota.
 //! The alarm stays until an operator ends it, as in etcd.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::etcd::WriteError;
@@ -66,7 +67,7 @@ pub(crate) struct Reservation<'g> {
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut ledger = self.guard.ledger();
+        let mut ledger = self.guard.ledger.lock();
         ledger.in_flight -= self.bytes;
         ledger.finished += self.bytes;
     }
@@ -143,7 +144,7 @@ impl QuotaGuard {
         bytes: u64,
         used: impl FnOnce(&Ledger) -> Option<u64>,
     ) -> Option<Reservation<'_>> {
-        let mut ledger = self.ledger();
+        let mut ledger = self.ledger.lock();
         (used(&ledger)? + bytes <= self.quota).then(|| {
             ledger.in_flight += bytes;
             Reservation { guard: self, bytes }
@@ -174,14 +175,14 @@ impl QuotaGuard {
     async fn measure_with(&self, more: u64) -> Option<Usage> {
         let upkeep = self.replica.upkeep();
         let mut usage = upkeep.usage().await?;
-        if usage.bytes + self.ledger().in_flight + more > self.quota {
+        if usage.bytes + self.ledger.lock().in_flight + more > self.quota {
             upkeep.sweep().await.ok()?;
             // An operator may have compacted and ended the alarm since the sweep. The alarms of the
             // first measurement are kept, so that no alarm returns then.
             let swept = upkeep.usage().await?;
             (usage.bytes, usage.written) = (swept.bytes, swept.written);
         }
-        let mut ledger = self.ledger();
+        let mut ledger = self.ledger.lock();
         (ledger.measured, ledger.finished) = (Some((usage.bytes, usage.written)), 0);
         Some(usage)
     }
@@ -207,9 +208,5 @@ impl QuotaGuard {
             "the database has reached its quota: the cluster takes no writes. Raise --quota-backend-bytes, or delete, compact and defragment. Then end the alarm: etcdctl alarm disarm"
         );
         Some(())
-    }
-
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! A member's own certificates: one for the other members, and one for its client port. Both are
 //! renewed together.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tonic::Status;
 
@@ -69,10 +70,6 @@ impl Certificates {
     /// The TLS configuration of the client port, if it has one.
     pub(crate) fn client_port(&self) -> Option<Arc<ClientPort>> {
         self.client_port.clone()
-    }
-
-    fn server(&self) -> MutexGuard<'_, Option<ServerIdentity>> {
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Signs new certificates for a member. Its certificate as a member is for the key that it was
@@ -160,7 +157,7 @@ impl Certificates {
 
     fn update_client_port(&self) {
         // The view is read under the lock, so that an older view never replaces a newer one.
-        let server = self.server();
+        let server = self.server.lock();
         if let Some(port) = &self.client_port
             && let Err(error) = port.follow(&self.node.members.view(), server.as_ref())
         {
@@ -184,7 +181,8 @@ impl Certificates {
         let is_current =
             |own: &ServerIdentity| name::issuer_among(&own.certificate, &clients).is_some();
         self.node.replica.peers().tls().issuer()[..] == cas.members[..]
-            && (!self.needs_server_identity(view) || self.server().as_ref().is_some_and(is_current))
+            && (!self.needs_server_identity(view)
+                || self.server.lock().as_ref().is_some_and(is_current))
     }
 
     /// A renewal is due when a third of a certificate's life is left, after a rotation, when the
@@ -207,7 +205,7 @@ impl Certificates {
         has_wrong_right
             || tls.validity().needs_renewal(now)
             || !self.are_current(view)
-            || self.needs_server_identity(view) && !self.server().as_ref().is_some_and(is_good)
+            || self.needs_server_identity(view) && !self.server.lock().as_ref().is_some_and(is_good)
     }
 
     /// Renews this node's certificates if that is due. [`Self::run`] retries after an error.
@@ -264,7 +262,7 @@ impl Certificates {
             let server = ServerIdentity { key, certificate };
             let kept = self.files.keep_server_identity(&server);
             kept.map_err(|error| error.to_string())?;
-            *self.server() = Some(server);
+            *self.server.lock() = Some(server);
             self.update_client_port();
         }
         tracing::info!("the node's certificate was renewed");

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::admission::{InviteError, propose};
@@ -56,10 +57,7 @@ impl MemberChanges {
     }
 
     pub(crate) fn failure_domain(&self) -> String {
-        self.failure_domain
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.failure_domain.lock().clone()
     }
 
     /// This node's description of itself, from its configuration.
@@ -81,10 +79,7 @@ impl MemberChanges {
     pub(crate) async fn set_failure_domain(&self, failure_domain: String) -> Result<(), Status> {
         self.describe(self.description(failure_domain.clone(), false))
             .await?;
-        *self
-            .failure_domain
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = failure_domain;
+        *self.failure_domain.lock() = failure_domain;
         Ok(())
     }
 
@@ -196,7 +191,7 @@ impl MemberChanges {
     /// Counts a change of a spare-only member. Returns whether it is within the allowed rate.
     fn may_change_now(&self, node: NodeId, view: &MemberView) -> bool {
         let ((burst, span), now) = (SPARE_ONLY_CHANGES, runtime::now());
-        let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gates = self.gates.lock();
         gates.retain(|node, _| view.members.contains_key(node));
         let gate = gates
             .entry(node)

@@ -2,9 +2,10 @@
 //! about to vote. During a rotation a voter holds the next one too.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::admission::change_keys;
@@ -65,13 +66,9 @@ impl SigningKey {
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, Vec<Authority>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// These CAs with their keys, if the keys are here.
     pub(crate) fn find(&self, cas: &Authorities) -> Option<Authority> {
-        self.held().iter().find(|held| held.is(cas)).cloned()
+        self.held.lock().iter().find(|held| held.is(cas)).cloned()
     }
 
     /// The CAs that sign now, if their keys are here.
@@ -166,7 +163,7 @@ impl SigningKey {
     /// # Errors
     /// When it cannot be written.
     pub(crate) fn keep(&self, new: Authority) -> io::Result<()> {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         let view = self.node.members.view();
         let is_named = |old: &&Authority| view.keys.authorities().any(|cas| old.is(cas));
         let others = held
@@ -183,7 +180,7 @@ impl SigningKey {
 
     /// Deletes the keys that are older than the one that signs now.
     pub(crate) fn delete_old(&self) {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         let view = self.node.members.view();
         let signs = |key: &Authority| view.keys.current.as_ref().is_some_and(|cas| key.is(cas));
         let Some(current) = held.iter().position(signs).filter(|at| at + 1 < held.len()) else {
@@ -197,7 +194,7 @@ impl SigningKey {
 
     /// Deletes all keys, because this node does not vote any more.
     pub(crate) fn delete(&self) {
-        if std::mem::take(&mut *self.held()).is_empty() {
+        if std::mem::take(&mut *self.held.lock()).is_empty() {
             return;
         }
         match self.files.forget_signer() {

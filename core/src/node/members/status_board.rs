@@ -1,6 +1,8 @@
 //! The status of the cluster as its leader computes it, and this node's own report for the leader.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::certificates::Certificates;
 use super::role_transition::RoleTransition;
@@ -64,10 +66,7 @@ impl StatusBoard {
 
     /// The cluster as this node sees it. `None` unless it leads.
     pub(crate) fn latest(&self) -> Option<Arc<Status>> {
-        self.latest
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.latest.lock().clone()
     }
 
     /// The latest status as a reply message. `None` unless this node leads.
@@ -103,17 +102,17 @@ impl StatusBoard {
     /// Keeps a new status, or none because this node does not lead.
     pub(crate) fn set(&self, mut status: Option<Status>) {
         let view = self.node.members.view();
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         match &mut status {
             Some(status) => status.keys = KeyStatus::of(&view, &late, &status.nodes),
             None => late.clear(),
         }
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = status.map(Arc::new);
+        *self.latest.lock() = status.map(Arc::new);
     }
 
     /// Notes the members that a rotation of the CAs waits for.
     pub(crate) fn set_late(&self, late: Vec<NodeId>) {
-        *self.late.lock().unwrap_or_else(PoisonError::into_inner) = late;
+        *self.late.lock() = late;
     }
 
     /// How far this node has followed a rotation. It reports only what would survive a crash.

@@ -1,7 +1,8 @@
 //! A limit on the rate of requests.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::runtime::Instant;
 
@@ -26,7 +27,7 @@ impl TokenBucket {
 
     /// Whether one more may pass now.
     pub(super) fn pass(&self, now: Instant) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (left, since) = *state;
         let earned = now.since(since).as_nanos() / self.span.as_nanos().max(1);
         let earned = u32::try_from(earned).unwrap_or(u32::MAX);

@@ -8,8 +8,9 @@
 //! calls of [`Rank::Leader`], which bring the missing entries.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::ids::NodeId;
@@ -144,7 +145,7 @@ impl AccessControl {
 
     /// The budget that all connections of `node` share.
     fn budget(&self, node: NodeId) -> Arc<Limits> {
-        let mut budgets = self.budgets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budgets = self.budgets.lock();
         if let Some(budget) = budgets.get(&node) {
             return Arc::clone(budget);
         }
@@ -394,7 +395,7 @@ mod tests {
         assert!(Arc::ptr_eq(&budget, &access.budget(NodeId(1))));
         drop(access.budget(NodeId(2)));
         drop(access.budget(NodeId(3)));
-        let kept = access.budgets.lock().unwrap();
+        let kept = access.budgets.lock();
         assert_eq!(kept.keys().collect::<Vec<_>>(), [&NodeId(1), &NodeId(3)]);
     }
 }

@@ -1,13 +1,14 @@
 //! The SQL port. It serves libSQL's protocol over HTTP, and no path of the other ports.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use super::service::{REQUEST_BYTES, SqlService, overloaded, refusal, unauthorized};
@@ -75,10 +76,6 @@ impl SqlListener {
         }
     }
 
-    fn accepted(&self) -> MutexGuard<'_, BTreeMap<Holder, [u8; 32]>> {
-        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn serve(
         &self,
         connection: &Connection,
@@ -114,7 +111,7 @@ impl SqlListener {
         let id = id.map_err(|_| SqlError::fatal("BAD_REQUEST", "a transaction id is in ASCII"))?;
         let database = Holder::User(token.split('.').next().unwrap_or_default().into());
         let hash: [u8; 32] = Sha256::digest(token).into();
-        let is_known = self.accepted().get(&database) == Some(&hash);
+        let is_known = self.accepted.lock().get(&database) == Some(&hash);
         let (pools, holder) = match is_known {
             true => (&self.clients, &database),
             false => (&self.strangers, &connection.address),
@@ -139,9 +136,9 @@ impl SqlListener {
         let reply = self.service.route(request).await;
         if reply.status == 200 {
             connection.belongs_to(&database);
-            self.accepted().insert(database, hash);
+            self.accepted.lock().insert(database, hash);
         } else if reply.status == 401 && is_known {
-            self.accepted().remove(&database);
+            self.accepted.lock().remove(&database);
         }
         Ok(reply)
     }

@@ -4,9 +4,10 @@
 //! data serves stale reads itself.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -248,7 +249,7 @@ impl SqlService {
         let slot = self
             .slots
             .take(&Holder::User(database.name.as_str().into()), 1);
-        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writers = self.writers.lock();
         writers.retain(|_, writer| writer.strong_count() > 0);
         let writer = writers.get(&database.id).and_then(Weak::upgrade);
         let writer =

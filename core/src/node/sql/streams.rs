@@ -7,10 +7,11 @@
 //! closed stream waits as a *spare* for the next client of its database.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 
 use super::writer::{Ticket, Turn, Writer};
@@ -66,7 +67,7 @@ pub(super) struct Streams {
 
 impl Streams {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, (Stream, Task<()>)>> {
-        self.parked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.parked.lock()
     }
 
     /// Keeps a stream, and returns its baton. An open transaction waits for `idle` at most.

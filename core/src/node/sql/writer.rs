@@ -10,8 +10,9 @@
 //! The turn is for progress, not for safety. If two nodes both give out a turn, the state refuses
 //! the change that names an old version.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use super::engine::{Engine, not_committed};
@@ -152,10 +153,6 @@ impl Writer {
         }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The database as this node has applied it.
     pub(super) async fn view(&self) -> Result<Arc<SqlView>, SqlError> {
         self.engine.view_again(&self.name, self.database_id).await
@@ -168,7 +165,7 @@ impl Writer {
     ) -> Result<(Turn, Base), SqlError> {
         let guard = Arc::clone(&self.turn).lock_owned().await;
         let full = {
-            let queue = self.queue();
+            let queue = self.queue.lock();
             let waiting = queue.waiting.as_ref();
             let full = waiting.filter(|group| group.layer.bytes() > GROUP_BYTES);
             full.map(Group::ticket)
@@ -177,7 +174,7 @@ impl Writer {
             let _ = full.outcome().await;
         }
         let (resets, number, tip) = {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             let tip = queue.tip(seen)?;
             queue.is_taken = true;
             queue.turns += 1;
@@ -198,7 +195,7 @@ impl Writer {
         }
         // Only the holder of the turn can begin a group, so nothing is in flight meanwhile.
         let view = self.view().await?;
-        self.queue().view = Some(Arc::clone(&view));
+        self.queue.lock().view = Some(Arc::clone(&view));
         let pages: Arc<dyn Pages> = view;
         Ok((turn, (pages, None)))
     }
@@ -211,7 +208,7 @@ impl Writer {
                 true => self.view().await.ok(),
                 false => None,
             };
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             // The waiting group fits only if no other change has followed this one.
             queue.view = after.filter(|after| after.database().change_id == id);
             if let Some(landed) = queue.flying.take() {
@@ -263,7 +260,7 @@ impl Turn {
             database: self.writer.database_id,
             turn: self.number,
         });
-        let mut queue = self.writer.queue();
+        let mut queue = self.writer.queue.lock();
         let view = queue.view.clone().filter(|_| queue.resets == self.resets);
         let view = view.ok_or_else(not_committed)?;
         if let Some(waiting) = &mut queue.waiting {
@@ -286,7 +283,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut queue = self.writer.queue();
+        let mut queue = self.writer.queue.lock();
         queue.is_taken = false;
         queue.release_view();
     }

@@ -8,9 +8,11 @@
 //! if the last one has that revision. Every other read calls [`DeferredCommit::commit`] first, so
 //! no periodic task may read in that way.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::ids::Revision;
 use crate::metrics::Histogram;
@@ -64,7 +66,7 @@ impl DeferredCommit {
     /// Manages the open transaction of `state`, which is written on the thread `worker`.
     pub fn new(state: Arc<Mutex<State>>, worker: Worker) -> Self {
         let (revision, feed, commit_times) = {
-            let state = lock(&state);
+            let state = state.lock();
             (state.revision().0, state.feed(), state.commit_times())
         };
         let status = Arc::new(Status {
@@ -102,7 +104,7 @@ impl DeferredCommit {
         let (result, has_grown) = self
             .worker
             .run(move || {
-                let mut state = lock(&state);
+                let mut state = state.lock();
                 let result = job(&mut state);
                 (result, status.note(&state))
             })
@@ -118,8 +120,8 @@ impl DeferredCommit {
         job: impl FnOnce(&mut State) -> T + Send + 'static,
     ) -> T {
         let ran = match self.state.try_lock() {
-            Ok(mut state) => Ok((job(&mut state), self.status.note(&state))),
-            Err(_busy) => Err(job),
+            Some(mut state) => Ok((job(&mut state), self.status.note(&state))),
+            None => Err(job),
         };
         match ran {
             Ok((result, has_grown)) => {
@@ -216,7 +218,7 @@ async fn commit_later(
         };
         let (status, times) = (Arc::clone(&status), Arc::clone(&commit_times));
         let committed = worker.run(move || {
-            let mut state = lock(&state);
+            let mut state = state.lock();
             let committed = commit_timed(&mut state, &times);
             status.note(&state);
             committed
@@ -237,8 +239,4 @@ fn commit_timed(state: &mut State, times: &Histogram) -> Result<(), StateError> 
     let committed = state.commit_held();
     times.observe(runtime::now() - began);
     committed
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

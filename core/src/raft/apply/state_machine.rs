@@ -17,14 +17,15 @@
 use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::OptionalSend;
 use openraft::storage::{
     ApplyResponder, EntryResponder, RaftLogReader as _, RaftSnapshotBuilder, RaftStateMachine,
 };
+use parking_lot::Mutex;
 
 use super::batch::{Batch, changes_rights, check_known};
 use super::deferred_commit::DeferredCommit;
@@ -94,7 +95,7 @@ impl StateMachine {
         unmoved: usize,
     ) -> (Self, Progress) {
         let (found, snapshots) = {
-            let state = lock(&state);
+            let state = state.lock();
             (state.applied(), state.snapshots())
         };
         let (applied, applied_seen) = watch::channel(found.log_id.map_or(0, |id| id.index));
@@ -141,7 +142,9 @@ impl StateMachine {
     pub async fn catch_up(&mut self) -> io::Result<u64> {
         let mut log = self.log.clone();
         let committed = self.log.committed().map_or(0, |id| id.index + 1);
-        let mut next = lock(&self.state)
+        let mut next = self
+            .state
+            .lock()
             .applied()
             .log_id
             .map_or(0, |id| id.index + 1);
@@ -177,10 +180,10 @@ impl StateMachine {
         let deferred = self.deferred.clone();
         drop(runtime::spawn(async move {
             let for_the_rest = Arc::clone(&checkpointer);
-            let moved = match cleaner.run(move || lock(&checkpointer).run()).await {
+            let moved = match cleaner.run(move || checkpointer.lock().run()).await {
                 Ok(_) => {
                     deferred
-                        .run(move |state| move_the_rest(state, &mut lock(&for_the_rest)))
+                        .run(move |state| move_the_rest(state, &mut for_the_rest.lock()))
                         .await
                 }
                 Err(error) => Err(error.into()),
@@ -267,10 +270,6 @@ impl StateMachine {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Replaces `state` by the content of another one.
 fn copy(other: &Snapshots, state: &mut State) -> Result<Applied, StateError> {
     let mut reader = other.open()?;
@@ -327,7 +326,7 @@ impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let applied = lock(&self.state).applied();
+        let applied = self.state.lock().applied();
         Ok((
             applied.log_id.as_ref().map(convert::log_id_in),
             convert::stored_membership_in(applied.membership.as_ref()),
@@ -473,7 +472,7 @@ mod tests {
             let mut machine =
                 StateMachine::new(Arc::clone(&state), deferred, log.clone(), &databases, 0);
             let caught_up = machine.0.catch_up().await;
-            let applied = lock(&state).applied().log_id.map(|id| id.index);
+            let applied = state.lock().applied().log_id.map(|id| id.index);
             (caught_up.map_err(|error| error.to_string()), applied)
         };
         let (file, intact) = flip(directory.path(), &[15; 100]);
@@ -527,7 +526,7 @@ mod tests {
         let mut building = Box::pin(builder.build_snapshot());
         {
             // Without the lock the worker could finish before the first poll looks at it.
-            let _state = lock(&machine.state);
+            let _state = machine.state.lock();
             assert!((&mut building).now_or_never().is_none());
         }
         machine

@@ -1,9 +1,10 @@
 //! The one task that writes the log: group commit, and the recycling of segments beside it.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 
 use super::memory::Job;
 use super::segments::{Piggyback, Recycling, SegmentLog, Step};
@@ -31,7 +32,7 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, segment_log: SegmentLog)
         let (written, due) = {
             let segment_log = Arc::clone(&segment_log);
             let write = move || {
-                let mut segment_log = segment_log.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut segment_log = segment_log.lock();
                 (
                     segment_log.write(&steps, &piggyback),
                     segment_log.recycling(),

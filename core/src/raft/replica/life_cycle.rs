@@ -1,7 +1,9 @@
 //! How a replica starts and ends its Raft instances.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::Replica;
 use crate::raft::apply::deferred_commit::DeferredCommit;
@@ -98,7 +100,7 @@ impl Replica {
         self.turns.fetch_add(1, Ordering::SeqCst);
         // The readers are published only after the instance, which holds `recovered`. Until the
         // state reaches that index, it may be older than what clients have read before.
-        *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = Some(readers);
+        *self.readers.lock() = Some(readers);
         self.problem.set(None);
         if stores == Stores::New {
             self.rollback_check.pass();
@@ -146,7 +148,7 @@ impl Replica {
     /// request, or a snapshot that is being sent or received. If a store is still open then, the
     /// next start fails.
     async fn release(&self) {
-        *self.readers.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.readers.lock() = None;
         let deadline = runtime::now() + self.timing().request_timeout();
         while self.databases.is_in_use() && runtime::now() < deadline {
             runtime::sleep(self.timing().floor() / 4).await;

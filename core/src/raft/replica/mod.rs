@@ -10,9 +10,11 @@ mod life_cycle;
 mod reads;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::apply::snapshot::Incoming;
 use super::apply::state_machine::Progress;

@@ -1,8 +1,8 @@
 //! Reads of the state, which never go back behind what this node has told a client.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use super::Replica;
 use crate::raft::apply::deferred_commit::DeferredCommit;
@@ -95,10 +95,7 @@ impl Replica {
     /// tables, but may miss the last applied changes of the keyspace.
     #[must_use]
     pub fn committed(&self) -> Option<Arc<Readers>> {
-        self.readers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.readers.lock().clone()
     }
 
     async fn commit_applied(&self) -> Result<(), StateError> {
@@ -126,13 +123,9 @@ impl Replica {
     /// When what is applied cannot be committed to the database.
     pub async fn snapshots(&self) -> Result<Option<Snapshots>, StateError> {
         self.commit_applied().await?;
-        let snapshots = self.instance.with(|instance| {
-            instance
-                .state
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .snapshots()
-        });
+        let snapshots = self
+            .instance
+            .with(|instance| instance.state.lock().snapshots());
         Ok(snapshots)
     }
 

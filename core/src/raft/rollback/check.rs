@@ -26,12 +26,13 @@
 //! waiting node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::raft::VoteRequest;
+use parking_lot::Mutex;
 use tonic::Request;
 
 use super::findings::{Findings, PeerReport, Verdict};
@@ -89,11 +90,7 @@ impl RollbackCheck {
             told.clear();
             false
         });
-        *self.findings() = Findings::default();
-    }
-
-    fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.findings.lock() = Findings::default();
     }
 
     /// Whether the check has passed, so that this node may vote.
@@ -133,7 +130,7 @@ impl RollbackCheck {
             let voters = self.voters(&view);
             let times = (began, runtime::now());
             let verdict = {
-                let mut findings = self.findings();
+                let mut findings = self.findings.lock();
                 findings.note_own(&asked, &voters);
                 findings.judge(held, &remembered, &view, &voters, self.timeout(), times)
             };
@@ -146,7 +143,10 @@ impl RollbackCheck {
             }
             if verdict == Verdict::Passed && self.forgo_votes(held).await {
                 let timeout = self.timeout();
-                self.findings().restriction.begin(runtime::now(), timeout);
+                self.findings
+                    .lock()
+                    .restriction
+                    .begin(runtime::now(), timeout);
                 self.pass();
             } else if runtime::now() >= deadline {
                 return Ok(());
@@ -264,7 +264,7 @@ impl RollbackCheck {
     /// earlier term. This node may have voted in that term and forgotten it. Returns whether this
     /// node's vote has reached that term.
     async fn forgo_votes(&self, held: PeerPosition) -> bool {
-        let term = self.findings().term;
+        let term = self.findings.lock().term;
         if held.term >= term {
             return true;
         }
@@ -356,7 +356,12 @@ impl RollbackCheck {
         let from = self.elects_from.load(Ordering::SeqCst);
         let reaches = |own: &PeerPosition| {
             let (_, index) = own.last;
-            index >= from && self.findings().restriction.allows(runtime::now(), own.last)
+            index >= from
+                && self
+                    .findings
+                    .lock()
+                    .restriction
+                    .allows(runtime::now(), own.last)
         };
         if self.own().as_ref().is_some_and(reaches)
             && let Some(raft) = self.instance.checked_raft()
@@ -369,7 +374,10 @@ impl RollbackCheck {
     /// forgotten.
     pub(crate) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
         let last = last.map_or((0, 0), |last| (term_of(last), last.index));
-        self.findings().restriction.allows(runtime::now(), last)
+        self.findings
+            .lock()
+            .restriction
+            .allows(runtime::now(), last)
     }
 
     /// Probes the voter with the longest log while this node waits for its election. A response
@@ -379,14 +387,18 @@ impl RollbackCheck {
             return;
         };
         let voter = self
-            .findings()
+            .findings
+            .lock()
             .restriction
             .waits_for(runtime::now(), own.last);
         if let Some(voter) = voter
             && self.ask(voter).await.is_some()
         {
             let timeout = self.timeout();
-            self.findings().restriction.prolong(runtime::now(), timeout);
+            self.findings
+                .lock()
+                .restriction
+                .prolong(runtime::now(), timeout);
         }
     }
 

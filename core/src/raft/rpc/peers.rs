@@ -1,10 +1,11 @@
 //! The other nodes: the member view, the channels to each node, and whether each responds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::{Request, Status};
 
 use super::reachability::{Change, Reachability};
@@ -137,9 +138,15 @@ impl Peers {
     /// learned addresses of members whose listed addresses have changed since `before`.
     pub fn forget_outdated(&self, before: &MemberView) {
         let members = &self.view().members;
-        lock(&self.channels).retain(|(node, _), _| members.contains_key(node));
-        lock(&self.reachability).retain(|node, _| members.contains_key(node));
-        lock(&self.round_trips).retain(|node, _| members.contains_key(node));
+        self.channels
+            .lock()
+            .retain(|(node, _), _| members.contains_key(node));
+        self.reachability
+            .lock()
+            .retain(|node, _| members.contains_key(node));
+        self.round_trips
+            .lock()
+            .retain(|node, _| members.contains_key(node));
         self.pace.links().retain(|node| members.contains_key(&node));
         self.view.address_book().retain(|node| {
             let rows = members.get(&node).zip(before.members.get(&node));
@@ -150,7 +157,7 @@ impl Peers {
     /// The histogram of the round-trip times of heartbeats to `node`.
     #[must_use]
     pub fn round_trips_to(&self, node: NodeId) -> Arc<Histogram> {
-        let mut round_trips = lock(&self.round_trips);
+        let mut round_trips = self.round_trips.lock();
         let to = round_trips.entry(node);
         Arc::clone(to.or_insert_with(|| Arc::new(Histogram::new(ROUND_TRIP_SECONDS))))
     }
@@ -158,7 +165,7 @@ impl Peers {
     /// How many of Raft's calls to each node failed.
     #[must_use]
     pub fn failed_calls(&self) -> Vec<(NodeId, u64)> {
-        let all = lock(&self.reachability);
+        let all = self.reachability.lock();
         let failures = all.iter().map(|(node, calls)| (*node, calls.failures));
         failures.collect()
     }
@@ -175,7 +182,7 @@ impl Peers {
     fn note_call(&self, node: NodeId, failure: Option<&str>) {
         let now = runtime::now();
         let timeout = self.pace.timing().stretch(self.options.call_timeout);
-        let mut all = lock(&self.reachability);
+        let mut all = self.reachability.lock();
         let calls = all.entry(node).or_default();
         let change = calls.note(failure.is_none(), now, timeout);
         drop(all);
@@ -196,7 +203,7 @@ impl Peers {
     /// Drops all channels, so that new connections present this node's new certificate. Calls in
     /// progress finish on their old connections.
     pub fn redial(&self) {
-        lock(&self.channels).clear();
+        self.channels.lock().clear();
     }
 
     /// The other members that may have a log. A spare-only member never has one. Its claim of a log
@@ -241,12 +248,12 @@ impl Peers {
     /// Notes that `leader` has sent entries or a heartbeat, and takes the interval that it gives.
     pub(crate) fn hear_leader(&self, leader: NodeId, heartbeat_micros: u64) {
         self.pace.follow(heartbeat_micros);
-        *lock(&self.heard_leader) = (self.pace.now(), Some(leader));
+        *self.heard_leader.lock() = (self.pace.now(), Some(leader));
     }
 
     /// When a leader last sent entries or a heartbeat to this node, and which one.
     pub(crate) fn heard_leader(&self) -> (RaftInstant, Option<NodeId>) {
-        *lock(&self.heard_leader)
+        *self.heard_leader.lock()
     }
 
     /// Notes that a client is about to get a peer's response, which shows the log up to `index`.
@@ -289,7 +296,8 @@ impl Peers {
             let stretch = move |timeout| pace.timing_to(node).stretch(timeout);
             Channel::stretched(dial, options, windows, stretch)
         };
-        lock(&self.channels)
+        self.channels
+            .lock()
             .entry((node, purpose))
             .or_insert_with(open)
             .clone()
@@ -301,8 +309,4 @@ pub fn with_timeout<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);
     request
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::config::Timing;
 use super::links::{Links, Sample};
@@ -62,28 +63,20 @@ impl Pace {
         }
     }
 
-    fn clock(&self) -> MutexGuard<'_, Clock> {
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn followed(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.lock()
     }
 
     /// Whether a leader has given this node its interval within the last `period`.
     pub(crate) fn has_followed(&self, period: Duration) -> bool {
-        let followed = *self.followed();
+        let followed = *self.followed.lock();
         followed.is_some_and(|at| runtime::now() - at < period)
     }
 
     /// The timing of this node.
     #[must_use]
     pub fn timing(&self) -> Timing {
-        self.clock().timing
+        self.clock.lock().timing
     }
 
     /// The timing for calls to `node`, which may be farther away than the quorum.
@@ -107,7 +100,7 @@ impl Pace {
     /// The reading of openraft's clock.
     pub(crate) fn now(&self) -> RaftInstant {
         // The real clock is read under the lock, so that no reading is earlier than another.
-        let clock = self.clock();
+        let clock = self.clock.lock();
         clock.read(runtime::now())
     }
 
@@ -140,8 +133,8 @@ impl Pace {
 
     /// Takes the interval that a leader has given, within this node's own bounds.
     pub(crate) fn follow(&self, heartbeat_micros: u64) {
-        *self.followed() = Some(runtime::now());
-        let mut clock = self.clock();
+        *self.followed.lock() = Some(runtime::now());
+        let mut clock = self.clock.lock();
         clock.set(Duration::from_micros(heartbeat_micros), runtime::now());
     }
 
@@ -155,7 +148,7 @@ impl Pace {
     ) {
         let heartbeat = self.timing().heartbeat();
         let need = self.links().need(me, voters, heartbeat, runtime::now());
-        let mut clock = self.clock();
+        let mut clock = self.clock.lock();
         clock.set(need.next(heartbeat, elapsed, leads), runtime::now());
     }
 

@@ -6,9 +6,10 @@
 //! that were taken away.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use prost::Message as _;
 
 use super::key_set::{End, KeySet, cover, furthest};
@@ -81,11 +82,11 @@ impl SharedAuth {
     /// The users and roles as of the last applied entry.
     #[must_use]
     pub fn get(&self) -> Arc<Auth> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     pub(super) fn set(&self, auth: &Arc<Auth>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(auth);
+        *self.0.write() = Arc::clone(auth);
     }
 }
 

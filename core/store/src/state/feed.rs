@@ -8,8 +8,10 @@
 //! however slowly its subscribers read.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::batch::RevisionEvents;
 use super::change::Listening;
@@ -103,12 +105,6 @@ struct Recent {
     first_lease_change: u64,
 }
 
-impl Buffer {
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl FeedWriter {
     /// A feed that begins after `revision`.
     pub(super) fn new(revision: Revision, compacted: Revision) -> Self {
@@ -151,7 +147,7 @@ impl FeedWriter {
     pub(super) fn publish(&self, published: Published, revision: Revision) {
         let written = &self.buffer.written;
         written.fetch_add(published.written, Ordering::Relaxed);
-        let mut recent = self.buffer.recent();
+        let mut recent = self.buffer.recent.lock();
         assert!(
             recent.head <= revision,
             "revisions only grow: {revision} after {}",
@@ -181,7 +177,7 @@ impl FeedWriter {
 
     /// Restarts the feed after `revision`, after a snapshot has replaced the state.
     pub(super) fn restart(&self, revision: Revision, compacted: Revision) {
-        let mut recent = self.buffer.recent();
+        let mut recent = self.buffer.recent.lock();
         recent.forget(revision);
         recent.head = revision;
         recent.compacted = compacted;
@@ -237,13 +233,13 @@ impl Feed {
     /// The last revision that was applied.
     #[must_use]
     pub fn head(&self) -> Revision {
-        self.buffer.recent().head
+        self.buffer.recent.lock().head
     }
 
     /// The revision of the last compaction that was applied.
     #[must_use]
     pub fn compacted(&self) -> Revision {
-        self.buffer.recent().compacted
+        self.buffer.recent.lock().compacted
     }
 
     /// A channel that changes after each applied batch, and closes with the state.
@@ -254,7 +250,7 @@ impl Feed {
     /// The number of the next change of a lease.
     #[must_use]
     pub fn next_lease_change(&self) -> u64 {
-        let recent = self.buffer.recent();
+        let recent = self.buffer.recent.lock();
         recent.first_lease_change + recent.leases.len() as u64
     }
 
@@ -262,7 +258,7 @@ impl Feed {
     /// Then all leases have to be read again.
     #[must_use]
     pub fn lease_changes(&self, first: u64) -> Option<Vec<LeaseChange>> {
-        let recent = self.buffer.recent();
+        let recent = self.buffer.recent.lock();
         let skipped = first.checked_sub(recent.first_lease_change)?;
         let skipped = usize::try_from(skipped).ok()?;
         Some(recent.leases.iter().skip(skipped).copied().collect())
@@ -284,7 +280,7 @@ impl Subscription {
     /// The first revision since which the feed has every change.
     #[must_use]
     pub fn complete_from(&self) -> Revision {
-        self.0.buffer.recent().complete_from
+        self.0.buffer.recent.lock().complete_from
     }
 
     /// The compacted revision. The feed may still have older changes, which it keeps for watchers
@@ -298,7 +294,7 @@ impl Subscription {
     /// `None` if the feed does not reach back that far.
     #[must_use]
     pub fn since(&self, first: Revision, bytes: usize) -> Option<Changes> {
-        let recent = self.0.buffer.recent();
+        let recent = self.0.buffer.recent.lock();
         if first < recent.complete_from {
             return None;
         }
@@ -426,7 +422,7 @@ mod tests {
                 revision,
             );
         }
-        assert!(writer.buffer.recent().bytes <= MOST_BYTES);
+        assert!(writer.buffer.recent.lock().bytes <= MOST_BYTES);
         let first = subscription.complete_from();
         assert!(first > Revision(10), "{first}");
         let (revisions, upto) = seen(&subscription, first.0, usize::MAX).unwrap();

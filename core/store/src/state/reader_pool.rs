@@ -3,7 +3,7 @@
 //! A read of one key takes a few microseconds and runs on the thread of the request. A larger read
 //! runs on a thread for blocking jobs. Both take a connection from this pool for one read only.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 use crate::state::{Reader, StateError};
 use crate::storage::sqlite::Databases;
@@ -39,7 +39,7 @@ impl Readers {
         &self,
         read: impl FnOnce(&Reader) -> Result<T, E>,
     ) -> Result<T, E> {
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.idle.lock();
         let kept = idle().pop();
         let reader = match kept {
             Some(reader) => reader,

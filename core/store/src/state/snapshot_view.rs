@@ -5,9 +5,10 @@
 //! [`Pin`] exists. Members, tokens, leases and users have no versions. They are few, and are read
 //! in the first transaction.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use quorate_sql::{Dump, Scope};
 use rusqlite::{Connection, params};
 
@@ -30,7 +31,7 @@ pub(super) struct Pins(Arc<Mutex<usize>>);
 impl Pins {
     pub(super) fn lock(&self) -> MutexGuard<'_, usize> {
         // A counter is valid even if its holder panicked.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn pin(&self) -> Pin {

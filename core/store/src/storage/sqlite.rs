@@ -42,9 +42,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
@@ -188,15 +189,14 @@ impl Databases {
     }
 
     pub(super) fn uses(&self) -> MutexGuard<'_, BTreeMap<&'static str, FileUse>> {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uses.lock()
     }
 
     /// How long the commits to `file` took, in all the time that this process has used it.
     /// Whoever commits notes it, because there is no clock here.
     #[must_use]
     pub fn commit_times(&self, file: &'static str) -> Arc<Histogram> {
-        let times = self.commit_times.lock();
-        let mut times = times.unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.commit_times.lock();
         let times = times.entry(file);
         Arc::clone(times.or_insert_with(|| Arc::new(Histogram::new(DISK_SECONDS))))
     }

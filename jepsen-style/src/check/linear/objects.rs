@@ -1,9 +1,10 @@
 //! Judges the objects of a history on several threads. The first illegal object ends the search.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::bounds::{Bounds, Budget, Exhausted, now};
 use super::plan::Plan;
@@ -81,18 +82,14 @@ fn judge_each<M: Model>(
                 let work = || take_turns(model, objects, &bounds, started, &turns);
                 let found = deadline::within(deadline, work)
                     .unwrap_or_else(|_| Judgement::Unknown(Exhausted::Time.to_string()));
-                let mut verdict = verdict
-                    .lock()
-                    .expect("no thread panics while it holds the verdict");
+                let mut verdict = verdict.lock();
                 if rank(&found) > rank(&verdict) {
                     *verdict = found;
                 }
             });
         }
     });
-    verdict
-        .into_inner()
-        .expect("no thread panics while it holds the verdict")
+    verdict.into_inner()
 }
 
 /// Judges objects in turn until all have a verdict or one is illegal.
@@ -107,11 +104,7 @@ fn take_turns<M: Model>(
     turns: &Mutex<VecDeque<Turn>>,
 ) -> Judgement {
     let mut verdict = Judgement::Linearizable;
-    let waiting = || {
-        turns
-            .lock()
-            .expect("no thread panics while it holds the turns")
-    };
+    let waiting = || turns.lock();
     loop {
         let Some(turn) = waiting().pop_front() else {
             return verdict;

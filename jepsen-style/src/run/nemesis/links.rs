@@ -15,7 +15,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::fault::Shape;
 
@@ -157,7 +159,7 @@ impl Drop for Links {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Passes connections on to the node at `address`.
@@ -230,8 +232,8 @@ impl Shared {
         let mut state = self.lock();
         state.waiting += 1;
         let is_cut = |state: &mut State| state.cut.contains(&way) && !state.is_over;
-        let waited = self.changed.wait_while(state, is_cut);
-        waited.unwrap_or_else(PoisonError::into_inner).waiting -= 1;
+        self.changed.wait_while(&mut state, is_cut);
+        state.waiting -= 1;
     }
 }
 

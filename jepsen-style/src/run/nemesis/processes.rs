@@ -4,7 +4,9 @@
 use std::fmt;
 use std::io;
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Fault, Links, Target};
 use crate::history::Value;
@@ -130,7 +132,7 @@ impl Processes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// The client that injects the faults which a generator asks for.
@@ -141,7 +143,7 @@ impl Processes {
             let Some(fault) = Fault::of(ask) else {
                 return Response::failed("this is no fault");
             };
-            let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut shared = shared.lock();
             match shared.inject(&fault) {
                 Ok(_) if matches!(fault, Fault::Partition(..)) => Response::ok(
                     shared
@@ -302,7 +304,7 @@ mod tests {
 
     /// The letter by which the system tells what a process does: `S` sleeps, `T` is stopped.
     fn state(processes: &Processes, number: usize) -> String {
-        let shared = processes.shared.lock().unwrap();
+        let shared = processes.shared.lock();
         let process = shared.nodes[number].process.as_ref().unwrap().id();
         let process = process.to_string();
         let told = Command::new("ps")

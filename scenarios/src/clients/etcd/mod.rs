@@ -41,10 +41,11 @@ mod transfers;
 mod users;
 mod watching;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::etcd::{
     Access, Admin, Conditions, Error, Header, Keys, Op, Plain, Put, Range, Recording, Request,

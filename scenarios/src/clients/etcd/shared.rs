@@ -1,9 +1,9 @@
 //! What all clients of a run share: the links, the recording, and what they have learned.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::etcd::{KeyValue, Login, Recording, Time};
 
@@ -91,7 +91,7 @@ impl State {
 
 impl Shared {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn phase(&self) -> Phase {

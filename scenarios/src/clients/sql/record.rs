@@ -1,9 +1,9 @@
 //! The record of all calls of a run.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::history::{Details, History, Moment, Operation, Outcome, Process, Value};
 use quorate_sim::host::HostId;
@@ -215,7 +215,7 @@ impl Recorder {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The moment of the next event.

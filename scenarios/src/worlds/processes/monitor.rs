@@ -1,9 +1,10 @@
 //! Asks the nodes through the etcd API who leads, and whether they have converged.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::proto::etcdserverpb::auth_client::AuthClient;
 use quorate::proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
@@ -19,7 +20,7 @@ use quorate_sim::host::HostId;
 use quorate_sim::trace::Place;
 use tonic::{Code, Request, Status};
 
-use super::tracer::{Tracer, lock};
+use super::tracer::Tracer;
 use crate::clients::etcd::{PASSWORDS, ROOT};
 
 /// The time between two status requests to a node.
@@ -70,7 +71,7 @@ impl Monitor {
 
     /// The node that leads in the highest term.
     pub(super) fn leader(&self) -> Option<HostId> {
-        let nodes = lock(&self.nodes);
+        let nodes = self.nodes.lock();
         let leaders = nodes
             .iter()
             .filter_map(|(host, seen)| Some((seen.leads?, *host)));
@@ -90,7 +91,7 @@ impl Monitor {
     }
 
     fn seen<T>(&self, host: HostId, access: impl FnOnce(&mut Seen) -> T) -> T {
-        access(lock(&self.nodes).entry(host).or_default())
+        access(self.nodes.lock().entry(host).or_default())
     }
 
     fn request<T>(&self, host: HostId, message: T) -> Request<T> {

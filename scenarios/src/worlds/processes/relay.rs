@@ -6,10 +6,11 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{select, try_join};
+use parking_lot::Mutex;
 use quorate::runtime;
 use quorate_sim::host::HostId;
 use quorate_sim::net::{Rule, RuleId, Rules, Verdict};
@@ -21,7 +22,6 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
 use super::network::PEER_PORT;
-use super::tracer::lock;
 
 /// The most bytes of one read.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -60,16 +60,16 @@ impl Relay {
     }
 
     pub(super) fn add(&self, rule: Rule) -> RuleId {
-        lock(&self.0).0.add(rule)
+        self.0.lock().0.add(rule)
     }
 
     pub(super) fn remove(&self, number: RuleId) {
-        lock(&self.0).0.remove(number);
+        self.0.lock().0.remove(number);
     }
 
     /// How many reads each effect has struck.
     pub(super) fn struck(&self) -> Vec<(&'static str, u64)> {
-        lock(&self.0).0.struck().clone().into_iter().collect()
+        self.0.lock().0.struck().clone().into_iter().collect()
     }
 
     async fn serve(self, listener: TcpListener) {
@@ -131,7 +131,7 @@ impl Relay {
 
     /// The delay of so many bytes, and the time for which they occupy the connection.
     fn times(&self, from: HostId, to: HostId, bytes: usize) -> (Duration, Duration) {
-        let (rules, rng) = &mut *lock(&self.0);
+        let (rules, rng) = &mut *self.0.lock();
         let Verdict::Passes {
             delay,
             bytes_per_second,

@@ -1,9 +1,10 @@
 //! The trace, the counts and the log of a run. All threads write to the same tracer.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::Report;
 use quorate_sim::determinism::Recording;
@@ -33,11 +34,6 @@ struct Notes {
     breaches: Vec<Report>,
 }
 
-/// Locks a mutex, also if its last holder has panicked.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Tracer {
     pub(super) fn new(keep: Keep) -> Self {
         Self {
@@ -62,34 +58,34 @@ impl Tracer {
     /// Records and counts a fault that has struck.
     pub(super) fn count(&self, place: Place, fault: &'static str, detail: String) {
         self.record(place, fault, detail);
-        *lock(&self.notes).fired.entry(fault.to_owned()).or_default() += 1;
+        *self.notes.lock().fired.entry(fault.to_owned()).or_default() += 1;
     }
 
     /// Records and counts something that a node did by itself.
     pub(super) fn tell(&self, host: HostId, event: &'static str, detail: String) {
         self.record(Place::Host(host), event, detail);
-        *lock(&self.notes).told.entry(event.to_owned()).or_default() += 1;
+        *self.notes.lock().told.entry(event.to_owned()).or_default() += 1;
     }
 
     /// Sets the count of a fault that is counted elsewhere.
     pub(super) fn set_count(&self, fault: &str, times: u64) {
         if times > 0 {
-            lock(&self.notes).fired.insert(fault.to_owned(), times);
+            self.notes.lock().fired.insert(fault.to_owned(), times);
         }
     }
 
     pub(super) fn has_fired(&self, fault: &str) -> bool {
-        lock(&self.notes).fired.contains_key(fault)
+        self.notes.lock().fired.contains_key(fault)
     }
 
     /// Notes something that fails the run.
     pub(super) fn breach(&self, host: HostId, reason: String) {
         let report = Report::fail(reason).at(self.now()).on(host);
-        lock(&self.notes).breaches.push(report);
+        self.notes.lock().breaches.push(report);
     }
 
     pub(super) fn add_line(&self, host: HostId, line: &str) {
-        let log = &mut lock(&self.notes).log;
+        let log = &mut self.notes.lock().log;
         if log.len() >= MOST_LINES {
             log.pop_front();
         }
@@ -101,13 +97,13 @@ impl Tracer {
     }
 
     pub(super) fn last_line(&self, host: HostId) -> String {
-        let log = &lock(&self.notes).log;
+        let log = &self.notes.lock().log;
         let last = log.iter().rfind(|line| line.host == host);
         last.map(|line| line.text.clone()).unwrap_or_default()
     }
 
     pub(super) fn log(&self) -> Vec<LogLine> {
-        lock(&self.notes).log.iter().cloned().collect()
+        self.notes.lock().log.iter().cloned().collect()
     }
 
     pub(super) fn recording(&self) -> Recording {
@@ -116,7 +112,7 @@ impl Tracer {
 
     /// Adds the counts and the breaches to the evidence.
     pub(super) fn add_to(&self, evidence: &mut Evidence) {
-        let notes = lock(&self.notes);
+        let notes = self.notes.lock();
         evidence.ended = self.now();
         evidence.fired.extend(notes.fired.clone());
         evidence.told.clone_from(&notes.told);

@@ -11,7 +11,6 @@ use super::image::directory_of;
 use super::open_file::OpenFile;
 use super::state::{Failure, Generation, Operation, State};
 use super::{DiskFault, Inner};
-use crate::sync::guard;
 
 /// The disk as one process uses it. After that process has ended, every call fails, and the next
 /// process mounts the disk again.
@@ -23,7 +22,7 @@ pub struct Mount {
 
 impl Mount {
     pub(super) fn new(disk: Arc<Inner>) -> Self {
-        let generation = guard(&disk.state).generation;
+        let generation = disk.state.lock().generation;
         Self { disk, generation }
     }
 
@@ -32,7 +31,7 @@ impl Mount {
         path: &str,
         act: impl FnOnce(&mut State, Generation) -> Result<T, Failure>,
     ) -> io::Result<T> {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         let result = state
             .admit(self.generation, Operation::Control)
             .and_then(|()| act(&mut state, self.generation));
@@ -324,7 +323,7 @@ pub struct FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         // A crash released the lock, and the next process may have taken it since.
         if state.advisory_locks.get(&self.path) == Some(&self.token) {
             state.advisory_locks.remove(&self.path);

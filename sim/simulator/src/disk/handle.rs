@@ -8,7 +8,6 @@ use super::Inner;
 use super::image::{Inode, directory_of};
 use super::lock::{SLOTS, SlotsHeld};
 use super::state::{Failure, Generation, Operation, State};
-use crate::sync::guard;
 
 /// A file that a process has open.
 pub(super) struct Handle {
@@ -29,7 +28,7 @@ impl Handle {
         path: Option<&str>,
         mode: OpenMode,
     ) -> Result<Self, Failure> {
-        let mut guarded = guard(&disk.state);
+        let mut guarded = disk.state.lock();
         let state = &mut *guarded;
         let generation = state.generation;
         state.admit(generation, Operation::Control)?;
@@ -63,19 +62,28 @@ impl Handle {
     }
 
     pub(super) fn read(&self, offset: usize, buffer: &mut [u8]) -> Result<usize, Failure> {
-        guard(&self.disk.state).read(self.generation, self.inode, offset, buffer)
+        self.disk
+            .state
+            .lock()
+            .read(self.generation, self.inode, offset, buffer)
     }
 
     pub(super) fn write(&self, offset: usize, bytes: &[u8]) -> Result<(), Failure> {
-        guard(&self.disk.state).write(self.generation, self.inode, offset, bytes)
+        self.disk
+            .state
+            .lock()
+            .write(self.generation, self.inode, offset, bytes)
     }
 
     pub(super) fn resize(&self, length: usize) -> Result<(), Failure> {
-        guard(&self.disk.state).resize(self.generation, self.inode, length)
+        self.disk
+            .state
+            .lock()
+            .resize(self.generation, self.inode, length)
     }
 
     pub(super) fn sync(&mut self) -> Result<(), Failure> {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         state.sync(self.generation, self.inode)?;
         if self.name_unsynced {
             state.sync_directory(self.generation, directory_of(&self.path))?;
@@ -85,7 +93,7 @@ impl Handle {
     }
 
     pub(super) fn length(&self) -> Result<usize, Failure> {
-        let state = guard(&self.disk.state);
+        let state = self.disk.state.lock();
         state.alive(self.generation)?;
         Ok(state
             .image
@@ -123,7 +131,7 @@ impl VfsFile for Handle {
     }
 
     fn lock(&mut self, wanted: LockLevel) -> Result<(), VfsError> {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         state.alive(self.generation)?;
         let locks = state.file_locks.entry(self.inode).or_default();
         locks
@@ -133,7 +141,7 @@ impl VfsFile for Handle {
 
     /// Lowers the lock. This cannot fail, because the locks of a former process are gone already.
     fn unlock(&mut self, wanted: LockLevel) {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         if state.generation == self.generation
             && let Some(locks) = state.file_locks.get_mut(&self.inode)
         {
@@ -142,7 +150,7 @@ impl VfsFile for Handle {
     }
 
     fn is_reserved(&self) -> Result<bool, VfsError> {
-        let state = guard(&self.disk.state);
+        let state = self.disk.state.lock();
         state.alive(self.generation)?;
         Ok(state
             .file_locks
@@ -156,7 +164,7 @@ impl VfsFile for Handle {
         bytes: usize,
         extend: bool,
     ) -> Result<Option<Region>, VfsError> {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         state.alive(self.generation)?;
         let wal_index = state.wal_indexes.entry(self.inode).or_default();
         wal_index.mapped += u32::from(!self.is_mapped);
@@ -170,7 +178,7 @@ impl VfsFile for Handle {
         count: usize,
         request: SlotRequest,
     ) -> Result<(), VfsError> {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         if let Err(dead) = state.alive(self.generation) {
             return if request == SlotRequest::Unlock {
                 Ok(())
@@ -192,7 +200,7 @@ impl VfsFile for Handle {
     }
 
     fn unmap(&mut self) {
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         if !std::mem::take(&mut self.is_mapped) || state.generation != self.generation {
             return;
         }
@@ -210,7 +218,7 @@ impl Drop for Handle {
     fn drop(&mut self) {
         self.unlock(LockLevel::None);
         self.unmap();
-        let mut state = guard(&self.disk.state);
+        let mut state = self.disk.state.lock();
         if state.generation == self.generation {
             if let Some(file) = state.image.file_mut(self.inode) {
                 file.open -= 1;

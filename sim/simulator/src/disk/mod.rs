@@ -43,9 +43,10 @@ mod power;
 mod state;
 mod vfs;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_vfs::Registration;
 
 pub use self::faults::{
@@ -63,7 +64,6 @@ use self::state::State;
 use self::vfs::DiskVfs;
 use crate::outages::Outages;
 use crate::seed::Seed;
-use crate::sync::guard;
 
 /// The disk of one simulated machine. All clones are the same disk.
 #[derive(Clone)]
@@ -104,7 +104,7 @@ impl Disk {
 
     /// Sets the clock that SQLite's `now` reads.
     pub fn set_clock(&self, clock: WallClock) {
-        guard(&self.inner.state).clock = Some(clock);
+        self.inner.state.lock().clock = Some(clock);
     }
 
     /// Sets where the disk reports that its power is gone.
@@ -115,49 +115,64 @@ impl Disk {
     /// Begins an impairment. Other impairments continue.
     #[must_use]
     pub fn begin(&self, impairment: Impairment) -> ImpairmentId {
-        guard(&self.inner.state).alter(|condition| condition.begin(impairment))
+        self.inner
+            .state
+            .lock()
+            .alter(|condition| condition.begin(impairment))
     }
 
     /// Ends one impairment, and no other. Nothing happens if a heal has ended it already.
     pub fn end(&self, impairment: ImpairmentId) {
-        guard(&self.inner.state).alter(|condition| condition.end(impairment));
+        self.inner
+            .state
+            .lock()
+            .alter(|condition| condition.end(impairment));
     }
 
     /// Sets how often operations go wrong, until a heal.
     pub fn set_faults(&self, faults: DiskFaults) {
-        guard(&self.inner.state).alter(|condition| condition.faults = faults);
+        self.inner
+            .state
+            .lock()
+            .alter(|condition| condition.faults = faults);
     }
 
     /// Sets how long operations take while nothing is wrong.
     pub fn set_speed(&self, speed: DiskSpeed) {
-        guard(&self.inner.state).alter(|condition| condition.speed = speed);
+        self.inner
+            .state
+            .lock()
+            .alter(|condition| condition.speed = speed);
     }
 
     /// How many bytes are stored.
     #[must_use]
     pub fn stored(&self) -> u64 {
-        guard(&self.inner.state).image.used()
+        self.inner.state.lock().image.used()
     }
 
     /// Sets how many bytes fit, until a heal. Without a number there is no limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        guard(&self.inner.state).alter(|condition| condition.capacity = bytes);
+        self.inner
+            .state
+            .lock()
+            .alter(|condition| condition.capacity = bytes);
     }
 
     /// Delays the next operation by `time`.
     pub fn stall(&self, time: Duration) {
-        guard(&self.inner.state).stall += time;
+        self.inner.state.lock().stall += time;
     }
 
     /// Plans a power cut: `operations` more writes, syncs and renames succeed, and the next one
     /// fails. `None` cancels the plan.
     pub fn set_fuse(&self, operations: Option<u64>) {
-        guard(&self.inner.state).fuse = operations;
+        self.inner.state.lock().fuse = operations;
     }
 
     /// Cuts the power now.
     pub fn cut_power(&self) {
-        guard(&self.inner.state).cut();
+        self.inner.state.lock().cut();
     }
 
     /// Whether the power is on.
@@ -169,13 +184,13 @@ impl Disk {
     /// Turns the power on again. `mode` says which unsynced changes survive. If the power is on, it
     /// is cut first.
     pub fn restart(&self, mode: CrashMode) {
-        guard(&self.inner.state).crash(mode);
+        self.inner.state.lock().crash(mode);
     }
 
     /// Ends the process on a machine that keeps its power. Nothing written is lost, but locks and
     /// handles are gone.
     pub fn end_process(&self) {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         if state.power.is_on() {
             state.image.close_all();
             state.begin_life();
@@ -184,7 +199,7 @@ impl Disk {
 
     /// Removes everything, as if the disk were replaced. The machine must be down.
     pub fn wipe(&self) {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         state.image = Image::default();
         state.count(DiskFault::Wiped);
         state.begin_life();
@@ -193,7 +208,7 @@ impl Disk {
     /// The content that would survive if the power went now, without any unsynced change.
     #[must_use]
     pub fn save(&self) -> Image {
-        let mut image = guard(&self.inner.state).image.clone();
+        let mut image = self.inner.state.lock().image.clone();
         // This mode draws no random number, so any generator will do.
         image.crash(CrashMode::Nothing, &mut Seed::new(0).rng());
         image
@@ -201,7 +216,7 @@ impl Disk {
 
     /// Puts an older image back. The machine must be down.
     pub fn restore(&self, image: Image) {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         state.image = image;
         state.count(DiskFault::StaleImage);
         state.begin_life();
@@ -210,7 +225,7 @@ impl Disk {
     /// Ends all faults and the limit of space, and cancels a planned power cut. The disk keeps its
     /// speed.
     pub fn heal(&self) {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         state.alter(Condition::heal);
         state.fuse = None;
         state.stall = Duration::ZERO;
@@ -219,7 +234,7 @@ impl Disk {
     /// The names of all files that are not empty, in order.
     #[must_use]
     pub fn files(&self) -> Vec<String> {
-        let state = guard(&self.inner.state);
+        let state = self.inner.state.lock();
         let filled = state
             .image
             .contents()
@@ -229,7 +244,7 @@ impl Disk {
 
     /// Flips `bits` stored bits of a file for good. Returns how many were flipped.
     pub fn rot(&self, path: &str, bits: u32) -> u32 {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         let State { image, rng, .. } = &mut *state;
         let Some(file) = image.find(path).and_then(|inode| image.file_mut(inode)) else {
             return 0;
@@ -244,44 +259,44 @@ impl Disk {
     /// The time that operations took since the last call.
     #[must_use]
     pub fn take_owed(&self) -> Duration {
-        std::mem::take(&mut guard(&self.inner.state).owed)
+        std::mem::take(&mut self.inner.state.lock().owed)
     }
 
     /// The time that operations took since the last call, if it is at least `least`. A shorter time
     /// is kept for the next call.
     #[must_use]
     pub fn take_owed_from(&self, least: Duration) -> Option<Duration> {
-        let mut state = guard(&self.inner.state);
+        let mut state = self.inner.state.lock();
         (state.owed >= least).then(|| std::mem::take(&mut state.owed))
     }
 
     /// Whether an operation has met a stall since the last call. Its caller has to wait while the
     /// disk [is stalled](Self::is_stalled).
     pub(crate) fn take_met_stall(&self) -> bool {
-        std::mem::take(&mut guard(&self.inner.state).has_met_stall)
+        std::mem::take(&mut self.inner.state.lock().has_met_stall)
     }
 
     /// Whether an [`Impairment::Stalled`] lasts.
     pub(crate) fn is_stalled(&self) -> bool {
-        guard(&self.inner.state).condition.is_stalled()
+        self.inner.state.lock().condition.is_stalled()
     }
 
     /// How often each fault struck.
     #[must_use]
     pub fn fired(&self) -> Fired {
-        guard(&self.inner.state).fired.clone()
+        self.inner.state.lock().fired.clone()
     }
 
     /// How much the disk was used.
     #[must_use]
     pub fn used(&self) -> DiskUse {
-        guard(&self.inner.state).used
+        self.inner.state.lock().used
     }
 
     /// A digest of all names and of the content that the process sees.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let state = guard(&self.inner.state);
+        let state = self.inner.state.lock();
         let mut hash = crate::trace::Digest::new();
         for (path, content) in state.image.contents() {
             hash.update(path.as_bytes());

@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_runtime::{File, Open};
 use quorate_vfs::OpenMode;
 
@@ -11,7 +12,6 @@ use super::Inner;
 use super::files::io_error;
 use super::handle::Handle;
 use super::state::Failure;
-use crate::sync::guard;
 
 /// The length of the largest file, in bytes. A simulated file is held in memory, with its gaps.
 const LARGEST: usize = 1 << 30;
@@ -39,7 +39,7 @@ impl OpenFile {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Handle) -> Result<T, Failure>) -> io::Result<T> {
-        act(&mut guard(&self.handle)).map_err(|failure| io_error(failure, &self.path))
+        act(&mut self.handle.lock()).map_err(|failure| io_error(failure, &self.path))
     }
 }
 

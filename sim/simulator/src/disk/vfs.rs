@@ -12,7 +12,6 @@ use super::Inner;
 use super::handle::Handle;
 use super::image::directory_of;
 use super::state::{Failure, Operation};
-use crate::sync::guard;
 
 /// A disk as SQLite sees it. The reference is weak, because the disk owns its registration.
 pub(super) struct DiskVfs(Weak<Inner>);
@@ -39,13 +38,13 @@ impl Vfs for DiskVfs {
 
     fn now(&self) -> Duration {
         let disk = self.disk().ok();
-        let clock = disk.and_then(|disk| guard(&disk.state).clock.clone());
+        let clock = disk.and_then(|disk| disk.state.lock().clock.clone());
         clock.map_or(Duration::ZERO, |clock| clock())
     }
 
     fn delete(&self, path: &str, sync_directory: bool) -> Result<(), VfsError> {
         let disk = self.disk()?;
-        let mut state = guard(&disk.state);
+        let mut state = disk.state.lock();
         state.image.find(path).ok_or(VfsError::Missing)?;
         let generation = state.generation;
         state.admit(generation, Operation::Name)?;
@@ -58,14 +57,14 @@ impl Vfs for DiskVfs {
 
     fn find(&self, path: &str) -> Result<Option<usize>, VfsError> {
         let disk = self.disk()?;
-        let image = &guard(&disk.state).image;
+        let image = &disk.state.lock().image;
         let file = image.find(path).and_then(|inode| image.file(inode));
         Ok(file.map(|file| file.content().len()))
     }
 
     fn sleep(&self, time: Duration) {
         if let Ok(disk) = self.disk() {
-            guard(&disk.state).owed += time;
+            disk.state.lock().owed += time;
         }
     }
 }

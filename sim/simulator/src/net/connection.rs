@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Mutex;
 use std::task::Waker;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::ReadBuf;
 
 use super::rule::Verdict;
@@ -211,8 +211,8 @@ impl Connection {
             .filter(move |side| self.host(*side) == host)
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        crate::sync::guard(&self.state)
+    fn state(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     /// Reads at `side`. If there is nothing, `waker` is called when there is something.

@@ -20,10 +20,11 @@ mod stream;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 
 pub use self::rule::{Effect, Hosts, Rule, RuleId, Rules, Verdict, bridge, groups, majority_ring};
@@ -34,7 +35,6 @@ use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::seed::Seed;
-use crate::sync::guard;
 use crate::trace::Trace;
 
 /// The network of a world. All clones are the same network.
@@ -106,7 +106,7 @@ impl Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        guard(&self.inner)
+        self.inner.lock()
     }
 
     pub(crate) fn trace(&self) -> &Trace {

@@ -12,11 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::format::{Header, Position, Record, encode_batch};
-use super::lock;
 use super::replay::{Damage, Replay, Replayed};
 use crate::ids::NodeId;
 use crate::runtime::{self, Access, Disk, File, Found, Open};
@@ -137,7 +138,7 @@ impl Segments {
                     replay.segment(segment, &content.into());
                     segments.insert(Header { segment, ..header })?;
                 }
-                LogFile::Spare(number) => drop(lock(&segments.spares).insert(number)),
+                LogFile::Spare(number) => drop(segments.spares.lock().insert(number)),
                 LogFile::Segment(_) | LogFile::Head => {}
             }
         }
@@ -152,7 +153,9 @@ impl Segments {
         let file = self.disk.open(&path, Open::Existing);
         let file = file.map_err(failed(&path))?;
         let segment = Arc::new(Segment { file, header });
-        lock(&self.open).insert(header.segment, Arc::clone(&segment));
+        self.open
+            .lock()
+            .insert(header.segment, Arc::clone(&segment));
         Ok(segment)
     }
 
@@ -163,7 +166,7 @@ impl Segments {
 
     /// The segment of this number. It is not recycled while the caller holds it.
     pub(super) fn get(&self, number: u64) -> Option<Arc<Segment>> {
-        lock(&self.open).get(&number).cloned()
+        self.open.lock().get(&number).cloned()
     }
 
     /// Whether a batch may go to the segment of this number.
@@ -173,12 +176,12 @@ impl Segments {
 
     /// Whether a segment older than `number` exists.
     pub(super) fn has_before(&self, number: u64) -> bool {
-        lock(&self.open).range(..number).next().is_some()
+        self.open.lock().range(..number).next().is_some()
     }
 
     /// Makes the segment of this number ready for a batch, unless it is. The one before it exists.
     pub(super) fn prepare(&self, number: u64) -> Result<(), DatabaseError> {
-        let mut spares = lock(&self.spares);
+        let mut spares = self.spares.lock();
         if self.is_prepared(number) {
             return Ok(());
         }
@@ -217,7 +220,7 @@ impl Segments {
         } else {
             // Segments double in size as the log grows, unless the disk is nearly full.
             let room = self.disk.free_bytes(&self.directory)? / 16 / block;
-            (LEAST_BLOCKS << lock(&self.open).len().min(8)).min(room - room % LEAST_BLOCKS)
+            (LEAST_BLOCKS << self.open.lock().len().min(8)).min(room - room % LEAST_BLOCKS)
         };
         let bytes = blocks.clamp(LEAST_BLOCKS, MOST_BLOCKS) * block;
         if length > bytes {
@@ -241,9 +244,9 @@ impl Segments {
 
     /// Turns the segments before `first_needed` into spares, oldest first.
     pub(super) fn retire(&self, first_needed: u64) -> Result<(), DatabaseError> {
-        let mut spares = lock(&self.spares);
+        let mut spares = self.spares.lock();
         while self.has_before(first_needed) {
-            let Some((number, segment)) = lock(&self.open).pop_first() else {
+            let Some((number, segment)) = self.open.lock().pop_first() else {
                 break;
             };
             let path = self.path(LogFile::Segment(number));
@@ -261,7 +264,7 @@ impl Segments {
 
     /// Gives the space of the spares back to the file system.
     pub(super) fn remove_spares(&self) -> Result<(), DatabaseError> {
-        let mut spares = lock(&self.spares);
+        let mut spares = self.spares.lock();
         while let Some(number) = spares.pop_first() {
             let path = self.path(LogFile::Spare(number));
             self.disk.remove(&path).map_err(failed(&path))?;

@@ -29,7 +29,9 @@ mod reader;
 mod replay;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use self::files::{Segment, Segments};
 use self::format::{Position, Record};
@@ -192,7 +194,7 @@ impl SegmentLog {
     }
 
     fn write_batch(&mut self, mut records: Vec<Record>) -> Result<u64, DatabaseError> {
-        let checked = lock(&self.index).check(&records);
+        let checked = self.index.lock().check(&records);
         checked.map_err(|detail| self.segments.corrupt(self.end.segment, detail))?;
         let head = self.segments.head();
         let mut at = self.end;
@@ -204,7 +206,7 @@ impl SegmentLog {
             }
             let next = self.segments.get(at.segment);
             self.current = next.expect("a prepared segment is open");
-            records.splice(..0, lock(&self.index).beginning());
+            records.splice(..0, self.index.lock().beginning());
         }
         assert!(
             self.end <= at,
@@ -219,7 +221,7 @@ impl SegmentLog {
         self.segments.write(&self.current, at.offset, &batch)?;
         self.segments.sync(&self.current)?;
         self.end = at.plus(batch.len());
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         for (record, extent) in records.iter().zip(extents) {
             index.apply(record, extent);
         }
@@ -230,7 +232,7 @@ impl SegmentLog {
     /// the next writes. Without it a write prepares its own segment, and none is recycled.
     #[must_use]
     pub fn recycling(&self) -> Option<Recycling> {
-        let first_needed = lock(&self.index).first_at().unwrap_or(self.end).segment;
+        let first_needed = self.index.lock().first_at().unwrap_or(self.end).segment;
         assert!(
             first_needed <= self.end.segment,
             "the segment of the last batch is never recycled"
@@ -289,10 +291,6 @@ fn records(steps: &[Step], piggyback: &Piggyback) -> Vec<Record> {
     let positions = piggyback.peer_positions.iter();
     records.extend(positions.map(|(node, position)| Record::Peer(*node, *position)));
     records
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,14 +2,15 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
+use super::Contents;
 use super::files::{Segment, Segments};
 use super::format::{Extent, Record};
 use super::index::Index;
-use super::{Contents, lock};
 use crate::raft::types::Entry;
 use crate::runtime::Disk;
 use crate::storage::sqlite::DatabaseError;
@@ -57,7 +58,7 @@ impl SegmentReader {
     /// Finds the records under the lock of the index, so that no segment is retired meanwhile.
     fn runs(&self, range: &Range<u64>, max_bytes: usize) -> Vec<Run> {
         let (mut runs, mut bytes) = (Vec::<Run>::new(), 0);
-        let locked = lock(&self.index);
+        let locked = self.index.lock();
         for (index, extent) in locked.find(range) {
             match runs.last_mut() {
                 Some(run) if run.whole.at.plus(run.whole.bytes) == extent.at => {

@@ -14,7 +14,6 @@ use crate::net::{Rule, RuleId};
 use crate::observer::Observer;
 use crate::process::Process;
 use crate::slowness::ProcessorImpairmentId;
-use crate::sync::guard;
 use crate::trace::{Detail, Place};
 use crate::world::{ImageId, Later, Outcome, PauseId, SimulatedTime, World};
 
@@ -36,7 +35,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
         let (sender, tasks) = mpsc::unbounded_channel();
         // This cannot fail: the receiver is kept a few lines below.
         let _ = sender.send((plugged.program)());
-        *guard(&plugged.launch) = Some(Launch {
+        *plugged.launch.lock() = Some(Launch {
             process: Arc::clone(&process),
             tasks,
         });

@@ -6,9 +6,10 @@ mod actions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_runtime as runtime;
 use tokio::sync::mpsc;
 
@@ -24,7 +25,6 @@ use crate::outages::Outages;
 use crate::process::{EngineTime, Process, ProcessTask};
 use crate::seed::Seed;
 use crate::simulated_runtime::SimulatedRuntime;
-use crate::sync::guard;
 use crate::trace::{Detail, Keep, Place, Trace};
 
 /// The program of a machine. Called at each start, it makes the first task of the process.
@@ -473,19 +473,19 @@ impl<T> Pending<T> {
 
     /// Stores the result.
     pub fn give(&self, value: T) {
-        *guard(&self.value) = Some(value);
+        *self.value.lock() = Some(value);
     }
 
     /// Takes the result, if it has arrived.
     #[must_use]
     pub fn take(&self) -> Option<T> {
-        guard(&self.value).take()
+        self.value.lock().take()
     }
 }
 
 impl<T> fmt::Debug for Pending<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if guard(&self.value).is_some() {
+        f.write_str(if self.value.lock().is_some() {
             "Pending(there)"
         } else {
             "Pending(awaited)"
@@ -497,7 +497,7 @@ impl<T> fmt::Debug for Pending<T> {
 /// it waits.
 fn init<E: Engine>(launch: Arc<Mutex<Option<Launch>>>) -> Init {
     Arc::new(move || {
-        let launch = guard(&launch).take();
+        let launch = launch.lock().take();
         Box::pin(async move {
             if let Some(Launch { process, mut tasks }) = launch {
                 let run = async move {
