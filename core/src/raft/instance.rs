@@ -27,6 +27,7 @@ use crate::state::{State, StateError};
 use crate::storage::sqlite::Databases;
 
 /// A Raft instance and what belongs to it.
+#[derive(Clone)]
 pub(super) struct Instance {
     pub(super) raft: NodeRaft,
     pub(super) log: Log,
@@ -62,22 +63,6 @@ impl Instance {
         });
         report.last_sync_micros =
             u64::try_from(self.log.last_sync().as_micros()).unwrap_or(u64::MAX);
-    }
-}
-
-impl Clone for Instance {
-    fn clone(&self) -> Self {
-        Self {
-            raft: self.raft.clone(),
-            log: self.log.clone(),
-            state: Arc::clone(&self.state),
-            deferred: self.deferred.clone(),
-            proposer: self.proposer.clone(),
-            read_index: self.read_index.clone(),
-            local_barrier: self.local_barrier.clone(),
-            progress: self.progress.clone(),
-            recovered: self.recovered,
-        }
     }
 }
 

@@ -84,16 +84,9 @@ pub enum ProposeError {
 }
 
 /// The way into the log.
+#[derive(Clone)]
 pub struct Proposer {
     shared: Arc<ProposerShared>,
-}
-
-impl Clone for Proposer {
-    fn clone(&self) -> Self {
-        Self {
-            shared: Arc::clone(&self.shared),
-        }
-    }
 }
 
 struct ProposerShared {

@@ -43,16 +43,9 @@ pub enum ReadError {
 }
 
 /// Gets read indexes, one round of messages for many reads.
+#[derive(Clone)]
 pub struct ReadIndex {
     shared: Arc<ReadIndexShared>,
-}
-
-impl Clone for ReadIndex {
-    fn clone(&self) -> Self {
-        Self {
-            shared: Arc::clone(&self.shared),
-        }
-    }
 }
 
 struct ReadIndexShared {

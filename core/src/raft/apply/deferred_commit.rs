@@ -28,6 +28,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(30);
 
 /// The open transaction of the state, which readers do not see yet.
+#[derive(Clone)]
 pub struct DeferredCommit {
     state: Arc<Mutex<State>>,
     worker: Worker,
@@ -47,19 +48,6 @@ struct Status {
     revision: AtomicI64,
     /// The weight of the held batches.
     weight: AtomicUsize,
-}
-
-impl Clone for DeferredCommit {
-    fn clone(&self) -> Self {
-        Self {
-            state: Arc::clone(&self.state),
-            worker: self.worker.clone(),
-            status: Arc::clone(&self.status),
-            feed: self.feed.clone(),
-            held: self.held.clone(),
-            commit_times: Arc::clone(&self.commit_times),
-        }
-    }
 }
 
 impl DeferredCommit {

@@ -55,16 +55,9 @@ use crate::storage::sqlite::{DatabaseError, Databases, OpenMode};
 
 /// The log of a node. Clones share it. When the last one is dropped, the writer ends after what is
 /// queued.
+#[derive(Clone)]
 pub struct Log {
     handle: Arc<Handle>,
-}
-
-impl Clone for Log {
-    fn clone(&self) -> Self {
-        Self {
-            handle: Arc::clone(&self.handle),
-        }
-    }
 }
 
 /// Closes the log when the last [`Log`] is dropped. The writer holds [`LogShared`] only.

@@ -195,12 +195,6 @@ impl<'s> Batch<'s> {
         Ok(quorate_sql::store::database(self.connection, name)?)
     }
 
-    /// Whether members, tokens, trusted CAs or the epoch may have changed.
-    #[must_use]
-    pub fn changed_system(&self) -> bool {
-        self.system_changed
-    }
-
     /// Ends the batch and leaves its transaction open for the next one, as the module documentation
     /// explains. `weight` is added to [`State::held_weight`]. A batch that changes the cluster's
     /// tables or the users is committed instead, because these are read in many places at any time.
