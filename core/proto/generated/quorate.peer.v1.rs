@@ -211,7 +211,7 @@ pub struct CommandResponse {
     #[prost(oneof = "command_response::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub kind: ::core::option::Option<command_response::Kind>,
 }
-/// Nested message and enum types in `Answer`.
+/// Nested message and enum types in `CommandResponse`.
 pub mod command_response {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {

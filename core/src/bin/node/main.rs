@@ -8,7 +8,7 @@
 //!
 //! Exit codes, output and the client of endpoints come from `core/cli`.
 //!
-//! In the node, only this binary and `runtime/tokio.rs` touch real clocks, processes and files.
+//! In the node, only this binary and `runtime/src/tokio.rs` touch real clocks, processes and files.
 #![expect(
     clippy::disallowed_methods,
     reason = "the binary runs on the real machine, never in a simulation"

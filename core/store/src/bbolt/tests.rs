@@ -1,6 +1,6 @@
 //! The writer and the reader against each other.
 //!
-//! Whether bbolt itself accepts the files is a question for a real etcd: `tests/etcd_compat.rs`
+//! Whether bbolt itself accepts the files is a question for a real etcd: `tests/etcd_compat`
 //! asks it.
 
 use std::collections::BTreeMap;
