@@ -9,10 +9,10 @@
 //! | `listen.rs` | opens a port |
 //! | `lasting_failure.rs` | a task that retries logs its failure once |
 //! | `jwt.rs` | user tokens in the form of JWT |
+//! | `guards/` | tasks that keep a node safe when its disk fills |
 //! | `config.rs` | a node's configuration |
 //! | `directory/` | the ways in which a data directory gets its content: first start, join, recovery and restore |
 //! | `discovery/` | who the members are, where they are, and which of them leads |
-//! | `guards/` | tasks that keep a node safe when its disk fills |
 //! | `context.rs` | what the parts of a running node share |
 //! | `members/` | how members are admitted, given roles and removed |
 //! | `sql/` | the SQL databases and their port |

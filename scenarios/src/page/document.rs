@@ -86,7 +86,7 @@ mod tests {
     use crate::scenario::engine::EngineName;
 
     #[test]
-    fn page_of_a_failure_names_the_answer_who_led_and_the_fault() {
+    fn page_of_a_failure_names_the_response_who_led_and_the_fault() {
         let scenario = find("lying-disks").unwrap();
         let setup = Setup::new(scenario, Seed::new(10), EngineName::Madsim);
         let run = run(&setup, Keep::All);
@@ -103,7 +103,8 @@ mod tests {
                 .any(|fault| fault.what.starts_with("crash n1"))
         );
         let operations = document.operations.as_ref().unwrap();
-        assert!(operations.called[0] >= micros(run.evidence.asked_since));
+        // The first operation holds the conditions of the recording.
+        assert!(operations.called[1] >= micros(run.evidence.asked_since));
         let log = document.log.as_ref().unwrap();
         assert!(log.iter().any(|line| line.text.starts_with("INFO ")));
         let order = document.order.as_ref().unwrap();

@@ -95,7 +95,7 @@ fn with_wrong_read(change: fn(&mut Header, &mut Found)) -> (RunDocument, String)
         let history = evidence.history.as_mut().expect("the clients have ended");
         let mut recording = Recording::of(history).expect("they have recorded it");
         assert!(Duration::from_nanos(recording.calls[0].began) >= evidence.asked_since);
-        let read = Request::Kv(Op::Get(Range::of(Keys::one("register/0"))));
+        let read = Request::Kv(Op::Get(Range::of(Keys::one("register/1"))));
         let call = recording.calls.iter_mut().rfind(|it| it.request == read);
         let call = call.expect("the run ends with reads");
         if let Ok((header, Response::Get(found))) = &mut call.result {
@@ -232,7 +232,7 @@ fn page_of_a_stale_read() {
         header.revision += 1_000;
         found.kvs.clear();
     });
-    let what = " read register/0 = nothing, although";
+    let what = " read register/1 = nothing, although";
     let evidence = assert_explained(&page, "linearizability", what);
     assert!(evidence.contains(&place), "{evidence}");
 }
