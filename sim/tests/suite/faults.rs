@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use quorate::proto::etcdserverpb::StatusRequest;
+use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate::raft::timing::config::Trimming;
-use quorate_sim::cluster::{Cluster, in_cluster};
+use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::disk::{CrashMode, DiskFaults, DiskSpeed, Rate};
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{DomainLoss, Fault, Kind, Schedule, SlowMachine, domain_of};
@@ -22,6 +24,7 @@ over_both_engines![
     every_kind_of_fault_strikes_and_is_survived,
     follower_whose_disk_failed_receives_the_snapshot_later,
     follower_whose_commit_failed_receives_the_snapshot_later,
+    status_keeps_its_revision_when_a_commit_fails,
     leader_with_a_full_disk_transfers_leadership,
     five_nodes_lose_a_failure_domain_and_write_again_within_five_seconds,
     cluster_with_a_slow_leader_goes_on_writing,
@@ -315,5 +318,31 @@ fn leader_with_a_full_disk_transfers_leadership<E: Engine>() {
         ] {
             assert!(told.contains_key(path), "{path} is not in {told:?}");
         }
+    });
+}
+
+/// A watcher of the follower may have seen the write that its state has lost.
+fn status_keeps_its_revision_when_a_commit_fails<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(14), Options::none(3), Keep::Last(60), |cluster| {
+        let leader = cluster.leader().expect("a cluster that was formed has one");
+        let follower = HostId::new(1 + leader % 3);
+        assert_eq!(cluster.put_many(leader, 1), 1);
+        cluster.advance(Duration::from_millis(100));
+        cluster
+            .world()
+            .machine(follower)
+            .disk()
+            .set_faults(DiskFaults {
+                write_error: Rate::ALWAYS,
+                ..DiskFaults::none()
+            });
+        cluster.advance(secs(3));
+        let revision = cluster.on(follower.number(), |replica| async move {
+            assert!(replica.raft().is_none(), "the commit has failed");
+            let mut client = MaintenanceClient::new(client_channel(follower, secs(1)));
+            let status = client.status(StatusRequest {}).await.ok()?;
+            Some(status.into_inner().header?.revision)
+        });
+        assert_eq!(revision, Ok(Some(2)));
     });
 }

@@ -89,16 +89,6 @@ impl EtcdBackend {
         }
     }
 
-    /// The revision that this node has applied.
-    fn applied(&self) -> Revision {
-        if let Some(revision) = self.replica.revision() {
-            return revision;
-        }
-        let readers = self.replica.committed();
-        let revisions = readers.and_then(|readers| readers.with(Reader::revisions).ok());
-        revisions.map_or(Revision(1), |revisions| revisions.current)
-    }
-
     /// Notes the revision of a response that a client is about to get.
     fn acknowledge(&self, response: &Response) {
         let header = match response {
@@ -386,7 +376,7 @@ impl Backend for EtcdBackend {
     }
 
     fn revision(&self) -> Revision {
-        let applied = self.applied().0;
+        let applied = self.replica.highest_revision().0;
         Revision(self.named.fetch_max(applied, Ordering::SeqCst).max(applied))
     }
 

@@ -46,6 +46,7 @@ struct Status {
     /// A held batch could not be committed.
     lost: AtomicBool,
     revision: AtomicI64,
+    highest_revision: AtomicI64,
     /// The weight of the held batches.
     weight: AtomicUsize,
 }
@@ -61,6 +62,7 @@ impl DeferredCommit {
             holding: AtomicBool::new(false),
             lost: AtomicBool::new(false),
             revision: AtomicI64::new(revision),
+            highest_revision: AtomicI64::new(revision),
             weight: AtomicUsize::new(0),
         });
         let (held, seen) = watch::channel(0);
@@ -161,6 +163,12 @@ impl DeferredCommit {
         Revision(self.status.revision.load(Ordering::SeqCst))
     }
 
+    /// The highest revision that was applied. Unlike [`Self::revision`], it does not fall when a
+    /// commit fails.
+    pub fn highest_revision(&self) -> Revision {
+        Revision(self.status.highest_revision.load(Ordering::SeqCst))
+    }
+
     /// The current revision, if `revision` is an earlier one that is not compacted.
     pub fn revision_after(&self, revision: i64) -> Option<Revision> {
         // In this order: the compacted revision only grows, so both held at the first load.
@@ -177,6 +185,8 @@ impl Status {
         let was_holding = self.holding.swap(holding || lost, Ordering::SeqCst);
         self.lost.store(lost, Ordering::SeqCst);
         self.revision.store(state.revision().0, Ordering::SeqCst);
+        self.highest_revision
+            .fetch_max(state.revision().0, Ordering::SeqCst);
         let weight_before = self.weight.swap(state.held_weight(), Ordering::SeqCst);
         holding && (!was_holding || weight_before != state.held_weight())
     }

@@ -119,8 +119,7 @@ impl Replica {
         if let Err(error) = instance.log.flush().await {
             tracing::warn!(%error, "the newest positions of peers are not on the disk");
         }
-        let applied = *instance.progress.applied.borrow();
-        self.reached.fetch_max(applied, Ordering::SeqCst);
+        self.note_reached(&instance);
         // An open transaction would keep the state from being opened again.
         match instance.deferred.commit().await {
             Ok(()) => self.uncommitted.store(false, Ordering::SeqCst),
@@ -130,14 +129,21 @@ impl Replica {
         }
     }
 
+    /// Remembers how far an instance has applied. A client may have seen that state.
+    fn note_reached(&self, instance: &Instance) {
+        let applied = *instance.progress.applied.borrow();
+        self.reached.fetch_max(applied, Ordering::SeqCst);
+        let revision = instance.deferred.highest_revision().0;
+        self.reached_revision.fetch_max(revision, Ordering::SeqCst);
+    }
+
     /// Takes the instance out, and counts its end in `turns`.
     fn take_instance(&self) -> Option<Instance> {
         let mut instance = self.instance.lock();
         if let Some(instance) = &*instance {
             // Set while the lock is held. A task that finds no instance then also sees these
             // values.
-            let applied = *instance.progress.applied.borrow();
-            self.reached.fetch_max(applied, Ordering::SeqCst);
+            self.note_reached(instance);
             self.uncommitted.store(true, Ordering::SeqCst);
             self.turns.fetch_add(1, Ordering::SeqCst);
         }

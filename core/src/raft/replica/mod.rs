@@ -11,7 +11,7 @@ mod reads;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -64,6 +64,8 @@ pub struct Replica {
     /// The highest index that any instance of this replica has applied. A client may have read that
     /// state, even if it was never committed to SQLite.
     reached: AtomicU64,
+    /// The revision of that state.
+    reached_revision: AtomicI64,
     /// Set when an instance has ended and its last applied entries are not committed to SQLite.
     uncommitted: AtomicBool,
     /// Why the node takes no writes.
@@ -90,6 +92,7 @@ impl Replica {
             readers: Mutex::new(None),
             turns: AtomicU64::new(0),
             reached: AtomicU64::new(0),
+            reached_revision: AtomicI64::new(1),
             uncommitted: AtomicBool::new(false),
             problem: Problem::default(),
             pause,

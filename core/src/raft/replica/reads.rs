@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Replica;
+use crate::ids::Revision;
 use crate::raft::apply::deferred_commit::DeferredCommit;
 use crate::raft::instance::Instance;
 use crate::raft::read_index::ReadError;
@@ -20,6 +21,14 @@ impl Replica {
         let applying = self.instance.with(applying).unwrap_or_default();
         let reached = self.reached.load(Ordering::SeqCst);
         applying.max(reached).max(self.peers.passed_on())
+    }
+
+    /// The highest revision that any instance of this replica has applied.
+    #[must_use]
+    pub fn highest_revision(&self) -> Revision {
+        let applied = self.instance.with(|it| it.deferred.highest_revision());
+        let reached = Revision(self.reached_revision.load(Ordering::SeqCst));
+        applied.map_or(reached, |applied| applied.max(reached))
     }
 
     /// Waits until the state has the log up to `index`, and all that this process has told.
