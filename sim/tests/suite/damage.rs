@@ -202,18 +202,20 @@ fn voter_that_starts_as_the_leader_dies_serves_within_five_seconds<E: Engine>() 
 }
 
 /// The loss that the rollback check admits: the only voter that remembers stays away, and the two
-/// others go on without its last writes. Their log may be shorter or longer than that voter's. If
-/// they have also forgotten an election, they elect a second leader of its term.
+/// others go on without its last writes. Their log may be shorter or longer than that voter's. They
+/// may also have forgotten elections, whose terms they must not use again.
 fn voter_with_writes_that_the_others_lost_stops_for_good<E: Engine>() {
-    for (later_writes, forgets_election) in [(1, false), (30, false), (30, true)] {
+    for (later_writes, elections) in [(1, 0), (30, 0), (30, 1), (30, 4)] {
         in_cluster::<E, _>(Seed::new(40), Options::none(3), Keep::Last(60), |cluster| {
-            let (first, [second, absent], mut image) = newest_image(cluster);
+            let (holder, [forgetful, absent], image) = newest_image(cluster);
             let _ = cluster.node(absent).crash();
-            let (mut holder, mut forgetful) = (first, second);
-            if forgets_election {
-                image = cluster.world().machine(HostId::new(first)).disk().save();
-                assert_eq!(cluster.transfer_leadership(first, second), Ok(()));
-                (holder, forgetful) = (second, first);
+            for pair in [[holder, forgetful], [forgetful, holder]]
+                .iter()
+                .cycle()
+                .take(elections)
+            {
+                assert_eq!(cluster.transfer_leadership(pair[0], pair[1]), Ok(()));
+                cluster.advance(Duration::from_secs(1));
             }
             write(cluster, holder, "lost");
             cluster.advance(Duration::from_secs(2));

@@ -28,7 +28,7 @@ use crate::raft::read_index::ReadError as BarrierFailure;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, watch};
 use crate::state::{
-    Auth, Feed, Interest, KeyspaceHash, ReadError, Reader, Rejection, Response, State, StateError,
+    Auth, Feed, Interest, KeyspaceHash, ReadError, Rejection, Response, State, StateError,
     TimeLeft, Total, alarms,
 };
 use crate::transport::Shortages;

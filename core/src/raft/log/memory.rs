@@ -217,14 +217,13 @@ impl Memory {
         .check();
     }
 
-    /// The vote and the ends of the log. `None` before the first vote.
+    /// The vote and the committed id. `None` before the first vote.
     pub(super) fn own_log(&self) -> Option<OwnLog> {
         // After a restart or a snapshot the state may be ahead of the committed id.
         let applied = self.state.as_ref().and_then(|state| state.get().1);
         Some(OwnLog {
             vote: self.vote?,
             committed: self.committed.max(applied),
-            last: self.last,
         })
     }
 

@@ -220,7 +220,7 @@ impl Log {
         self.memory().committed
     }
 
-    /// The vote and the ends of the log at one moment. `None` before the first vote.
+    /// The vote and the committed id at one moment. `None` before the first vote.
     pub(super) fn own_log(&self) -> Option<OwnLog> {
         self.memory().own_log()
     }

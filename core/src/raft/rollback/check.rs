@@ -20,6 +20,11 @@
 //! vote in every term that another voter knows, and demands more of candidates for a while
 //! (`election_restriction.rs`).
 //!
+//! The node and the silent voters may also have used terms that no responding voter knows. A second
+//! use of such a term would give other entries the same ids, and nobody could tell the two logs
+//! apart. So the node skips many terms in that case. The side that goes on then has the later
+//! term, and a returning voter notices the difference (`divergence.rs`).
+//!
 //! Only members that receive the log are believed. A spare has no log and remembers no positions,
 //! so a spare's claim is false, unless the member view was rolled back together with the disk.
 //! After such a claim the check waits a while for a newer member view, which other voters send to a
@@ -53,6 +58,10 @@ use crate::runtime::{self, Instant, watch};
 /// How long to wait for a silent leader, as a multiple of [`RollbackCheck::timeout`]. On a LAN that
 /// is 3.6 s, so that the cluster serves again within 5 s if the leader stays away.
 const LEADER_MISSED: u32 = 3;
+
+/// A node that may have forgotten terms skips at least so many, and fewer than twice as many. The
+/// number is drawn, because the forgotten terms may have begun with such a skip too.
+const SKIPPED_TERMS: u64 = 10_000;
 
 /// A vote for this node is a vote for nobody.
 const NOBODY: NodeId = NodeId(0);
@@ -141,7 +150,7 @@ impl RollbackCheck {
                 let peer = view.name(peer);
                 return Err(StartError::Forgotten { peer, remembered });
             }
-            if verdict == Verdict::Passed && self.forgo_votes(held).await {
+            if verdict == Verdict::Passed && self.forgo_votes(held, &voters).await {
                 let timeout = self.timeout();
                 self.findings
                     .lock()
@@ -260,11 +269,14 @@ impl RollbackCheck {
         convert::position_in(term, last).ok()
     }
 
-    /// Votes for nobody in the highest term that another voter knows, if this node has `held` an
-    /// earlier term. This node may have voted in that term and forgotten it. Returns whether this
-    /// node's vote has reached that term.
-    async fn forgo_votes(&self, held: PeerPosition) -> bool {
-        let term = self.findings.lock().term;
+    /// Votes for nobody in the highest term that another voter knows, or beyond all terms that the
+    /// silent `voters` may know, if this node has `held` an earlier term. This node may have voted
+    /// in that term and forgotten it. Returns whether this node's vote has reached that term.
+    async fn forgo_votes(&self, held: PeerPosition, voters: &[BTreeSet<NodeId>]) -> bool {
+        let (me, mut term) = (self.peers.identity().node, self.findings.lock().term);
+        if self.findings.lock().may_have_missed_terms(voters, me) {
+            term = term.max(held.term) + SKIPPED_TERMS + runtime::random() % SKIPPED_TERMS;
+        }
         if held.term >= term {
             return true;
         }

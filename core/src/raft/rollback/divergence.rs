@@ -8,27 +8,22 @@
 //! Terms never fall along a log. So one comparison with the committed id judges any id of the
 //! leader, also where this node's log is purged. The comparison misses no append that matters: to
 //! get past the committed index, a leader has to name its own entry at that index, or a later entry
-//! that this node has too.
+//! that this node has too. Equal ids stand for equal entries, because the rollback check keeps a
+//! forgotten term from being used again.
 
 use crate::raft::types::{LogId, Vote, term_of};
 
-/// How a leader contradicts this node's log.
+/// Two entries that no log can hold together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Divergence {
-    /// No log can hold both entries.
-    #[error(
-        "has entry {} of term {}, and this node has committed entry {} of term {}",
-        named.index, term_of(named), committed.index, term_of(committed)
-    )]
-    Entry {
-        /// An entry of the leader.
-        named: LogId,
-        /// The last entry that this node has committed.
-        committed: LogId,
-    },
-    /// This term has had two leaders, so equal ids may stand for different entries.
-    #[error("leads term {0}, and this node has entries of another leader of that term")]
-    SecondLeader(u64),
+#[error(
+    "has entry {} of term {}, and this node has committed entry {} of term {}",
+    named.index, term_of(named), committed.index, term_of(committed)
+)]
+pub struct Divergence {
+    /// An entry of the leader.
+    named: LogId,
+    /// The last entry that this node has committed.
+    committed: LogId,
 }
 
 /// What a node compares a leader's message with.
@@ -36,7 +31,6 @@ pub enum Divergence {
 pub(crate) struct OwnLog {
     pub(crate) vote: Vote,
     pub(crate) committed: Option<LogId>,
-    pub(crate) last: Option<LogId>,
 }
 
 impl OwnLog {
@@ -46,17 +40,12 @@ impl OwnLog {
         vote: &Vote,
         mut named: impl Iterator<Item = LogId>,
     ) -> Option<Divergence> {
-        let (own, term) = (self.vote.leader_id, vote.leader_id.term);
-        if term < own.term {
+        if vote.leader_id.term < self.vote.leader_id.term {
             return None;
-        }
-        let has_entry_of_term = self.last.is_some_and(|last| term_of(&last) == term);
-        if has_entry_of_term && own.term == term && own.voted_for != vote.leader_id.voted_for {
-            return Some(Divergence::SecondLeader(term));
         }
         let committed = self.committed?;
         let named = named.find(|named| !fit_one_log(*named, committed))?;
-        Some(Divergence::Entry { named, committed })
+        Some(Divergence { named, committed })
     }
 }
 
@@ -96,7 +85,7 @@ mod tests {
             log in log(), term in 1..5_u64, index in 0..10_u64
         ) {
             let id = log_id(term, index);
-            let own = OwnLog { vote: leader(4, 1), committed: Some(id), last: Some(id) };
+            let own = OwnLog { vote: leader(4, 1), committed: Some(id) };
             let found = own.divergence(&leader(5, 2), log.iter().copied());
             prop_assert_eq!(found.is_some(), !log.contains(&id));
             let later = OwnLog { vote: leader(6, 1), ..own };
@@ -109,20 +98,5 @@ mod tests {
         let fits = |term, index| fit_one_log(log_id(3, 8), log_id(term, index));
         assert!(fits(3, 8) && fits(3, 9) && fits(4, 9) && fits(3, 7) && fits(2, 7));
         assert!(!fits(4, 8) && !fits(4, 7) && !fits(2, 8) && !fits(2, 9));
-    }
-
-    #[test]
-    fn entries_of_another_leader_of_the_term_diverge() {
-        let judge = |last_term, node| {
-            let own = OwnLog {
-                vote: Vote::new(5, NodeId(1)),
-                committed: None,
-                last: Some(log_id(last_term, 9)),
-            };
-            own.divergence(&leader(5, node), std::iter::empty())
-        };
-        assert_eq!(judge(5, 2), Some(Divergence::SecondLeader(5)));
-        assert_eq!(judge(5, 1), None);
-        assert_eq!(judge(4, 2), None, "it has only voted for the loser");
     }
 }

@@ -108,6 +108,15 @@ impl Findings {
         }
     }
 
+    /// Whether this node and the silent voters are a majority of a set. They may then have held
+    /// elections of which no responding voter knows.
+    pub(super) fn may_have_missed_terms(&self, voters: &[BTreeSet<NodeId>], me: NodeId) -> bool {
+        voters.iter().any(|set| {
+            let silent = set.difference(&self.responded).count();
+            set.contains(&me) && silent > 0 && silent + 1 >= quorum(set.len())
+        })
+    }
+
     /// Whether claims that are not believed delay the check. Such a claim may be true if this
     /// node's member view is out of date.
     fn waits_for_newer_view(
@@ -197,6 +206,19 @@ mod tests {
             SECOND * 2,
             (now, now),
         )
+    }
+
+    #[test]
+    fn terms_may_be_missed_only_if_the_silent_voters_could_elect_with_this_node() {
+        let missed = |voters, responding| {
+            let findings = Findings {
+                responded: (1..=responding).map(NodeId).collect(),
+                ..Findings::default()
+            };
+            findings.may_have_missed_terms(&[(1..=voters).map(NodeId).collect()], NodeId(1))
+        };
+        assert!(missed(3, 2) && missed(5, 3));
+        assert!(!missed(1, 1) && !missed(3, 3) && !missed(4, 3) && !missed(5, 4));
     }
 
     #[test]

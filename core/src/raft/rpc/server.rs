@@ -26,7 +26,6 @@ use crate::raft::log::segments::PeerPosition;
 use crate::raft::proposer::{ProposeError, Proposer};
 use crate::raft::read_index::{ReadError, ReadIndex};
 use crate::raft::replica::Replica;
-use crate::raft::rollback::divergence::Divergence;
 use crate::raft::stores::StartError;
 use crate::raft::timing::pace::micros;
 use crate::raft::types::{LogId, NodeRaft, Snapshot, SnapshotMeta, Types, Vote};
@@ -126,15 +125,10 @@ impl PeerService {
         let Some(divergence) = own.and_then(|own| own.divergence(vote, named)) else {
             return Ok(());
         };
-        // Neither of two leaders of one term deposes the other. The side with a quorum goes on.
-        let goes_on = matches!(divergence, Divergence::SecondLeader(_))
-            && self.replica.leadership().is_in_touch();
         let leader = self.replica.peers().name(vote.leader_id.voted_for);
         let error = StartError::Diverged { leader, divergence };
         let refusal = Status::failed_precondition(error.to_string());
-        if !goes_on {
-            self.replica.problem().note_fatal(error);
-        }
+        self.replica.problem().note_fatal(error);
         Err(refusal)
     }
 

@@ -35,8 +35,9 @@ pub enum Unfit {
     #[error(
         "the cluster has lost writes that this node holds, and has gone on without them. Keep the \
          directory: it may be their only copy. If `quorate status` on another node shows a leader, \
-         remove this node there, move this directory aside and join anew. Otherwise stop all \
-         nodes, and run `quorate recover` on the one whose data shall stay"
+         run `quorate remove-node --force` for this node there, move this directory aside and join \
+         anew. Otherwise stop all nodes, copy each directory, and run `quorate recover`. It keeps \
+         the data of the latest term, and drops the writes that only the other side has"
     )]
     Diverged,
 }
