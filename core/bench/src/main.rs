@@ -57,7 +57,10 @@ fn run(command: &Command) -> Result<(), Failure> {
             load.settings().check()?;
             let report = runtime(load.settings().threads)?.block_on(load::run(load))?;
             say!("{}", report.to_json());
-            Ok(())
+            match report.latency.ops == 0 && report.errors > 0 {
+                true => Err("every request has failed").context(Exit::Failed, "the load"),
+                false => Ok(()),
+            }
         }
         Command::Compare(compare) => runtime(2)?.block_on(or_interrupted(compare::run(compare))),
     }

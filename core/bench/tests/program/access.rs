@@ -90,7 +90,9 @@ fn each_load_measures_a_node_with_tls_and_users_and_a_refusal_says_why() {
         ),
         ("put --cacert app.key".to_owned(), "app.key: no certificate"),
     ] {
-        let output = format!("{:?}", node.bench(&format!("{line} --total 1")));
+        let output = node.bench(&format!("{line} --total 1"));
+        assert!(!output.status.success(), "{line}");
+        let output = format!("{output:?}");
         assert!(output.contains(reason), "{line}: {output}");
     }
 }
