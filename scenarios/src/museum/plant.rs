@@ -51,7 +51,7 @@ pub fn plant(
             ));
         }
         for replacement in bug.replacements() {
-            let file = replacement.file;
+            let file = replacement.file.trim_start_matches("./").to_owned();
             let Some(source) = read(&file) else {
                 errors.push(format!("[{name}]: there is no file {file}; write its path from the root of the checkout"));
                 continue;

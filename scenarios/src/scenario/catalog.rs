@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = files![
     "crash",
     "every-write",
     "torn-writes",
+    "disk-errors",
     "lagging",
     "roles",
     "leave-under-load",
@@ -50,6 +51,7 @@ const FILES: &[(&str, &str)] = files![
     "intruders",
     "swarm",
     "sql",
+    "sql-writers",
 ];
 
 /// Scenarios that never pass. They show what that looks like, and are not listed.

@@ -96,8 +96,11 @@ fn with_wrong_read(change: fn(&mut Header, &mut Found)) -> (RunDocument, String)
         let mut recording = Recording::of(history).expect("they have recorded it");
         assert!(Duration::from_nanos(recording.calls[0].began) >= evidence.asked_since);
         let read = Request::Kv(Op::Get(Range::of(Keys::one("register/1"))));
+        let end = recording.calls.iter().map(|call| call.ended).max();
         let call = recording.calls.iter_mut().rfind(|it| it.request == read);
         let call = call.expect("the run ends with reads");
+        // No later response contradicts this one.
+        call.ended = end.expect("there are calls");
         if let Ok((header, Response::Get(found))) = &mut call.result {
             change(header, found);
         }
