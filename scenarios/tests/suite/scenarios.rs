@@ -146,6 +146,12 @@ fn node_that_does_not_serve_without_an_excuse_violates_progress() {
 /// The nodes serve in between.
 #[test]
 fn fault_with_the_period_of_the_probes_hides_no_service() {
+    // One of these moments finds the forwarded write in flight.
+    (5..100).step_by(20).for_each(serves_between_resets);
+}
+
+/// Resets the link so many milliseconds after the start of each probe.
+fn serves_between_resets(after_ms: u64) {
     let options = Options {
         delay_least: Duration::from_millis(10),
         delay_most: Duration::from_millis(10),
@@ -156,10 +162,12 @@ fn fault_with_the_period_of_the_probes_hides_no_service() {
         let [leader, follower] = [leader, leader % 3 + 1].map(HostId::new);
         cluster.demand_progress(Duration::from_secs(5));
         for _ in 0..16 {
-            let in_flight = cluster.world().now() + Duration::from_millis(20);
+            let in_flight = cluster.world().now() + Duration::from_millis(after_ms);
             cluster.wait_until(in_flight);
             let _ = cluster.world().reset(follower, leader);
-            cluster.world().advance(Duration::from_millis(480));
+            cluster
+                .world()
+                .advance(Duration::from_millis(500 - after_ms));
         }
         assert_eq!(cluster.finish_progress(Duration::from_secs(1)), Ok(()));
     });
