@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::instance::CurrentInstance;
 use super::proposer::Pause;
+use super::rollback::check::NOBODY;
 use super::rpc::peers::Peers;
 use super::runtime::RaftInstant;
 use super::types::{Metrics, NodeRaft};
@@ -90,7 +91,7 @@ impl Leadership {
             let (heard, leader) = self.peers.heard_leader();
             let has_led = *self.led.lock() > heard;
             let last = has_led.then_some(vote.leader_id.voted_for).or(leader);
-            last.filter(|node| *node != self.me())
+            last.filter(|node| *node != self.me() && *node != NOBODY)
         })
     }
 

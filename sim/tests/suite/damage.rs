@@ -25,6 +25,7 @@ over_both_engines![
     voter_with_the_image_of_a_spare_does_not_vote,
     standby_with_the_image_of_a_spare_does_not_start_a_log,
     voter_with_writes_that_the_others_lost_stops_for_good,
+    leader_that_adopts_a_vote_for_nobody_names_no_leader,
     node_without_its_log_does_not_start,
     damage_that_would_take_the_quorum_is_skipped,
 ];
@@ -239,6 +240,25 @@ fn voter_with_writes_that_the_others_lost_stops_for_good<E: Engine>() {
             assert_eq!(cluster.findings().1, [], "no node panics");
         });
     }
+}
+
+/// A follower starts without hearing the other one, and skips terms. The leader adopts its vote.
+fn leader_that_adopts_a_vote_for_nobody_names_no_leader<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(41), Options::none(3), Keep::Last(60), |cluster| {
+        let (leader, followers, _) = newest_image(cluster);
+        let [one, other] = followers.map(HostId::new);
+        let _ = cluster.cut(Rule::between(one, other, Effect::Block));
+        let _ = cluster.node(followers[0]).kill().start();
+        let named = cluster.on(leader, |replica| async move {
+            while replica.leads() {
+                quorate::runtime::sleep(Duration::from_millis(5)).await;
+            }
+            replica.leadership().for_clients()
+        });
+        assert_eq!(named, Ok(None));
+        cluster.advance(Duration::from_secs(2));
+        assert!(cluster.put(leader, "key", "value").is_ok());
+    });
 }
 
 /// Two nodes that start together ask only once: the one that asks also says what it remembers

@@ -64,7 +64,7 @@ const LEADER_MISSED: u32 = 3;
 const SKIPPED_TERMS: u64 = 10_000;
 
 /// A vote for this node is a vote for nobody.
-const NOBODY: NodeId = NodeId(0);
+pub(crate) const NOBODY: NodeId = NodeId(0);
 
 /// Compares this node's log and vote with what its peers remember of them, and responds to the
 /// checks of its peers.
