@@ -72,7 +72,7 @@ pub enum RequestKind {
     Renewer,
     /// A lock, with writes that are fenced by its key.
     Lock,
-    /// An election with a leader that proclaims and resigns, and an observer.
+    /// An election with a leader that proclaims and resigns, and a call of `Observe`.
     Election,
     /// Changes and lists of users, roles and permissions.
     Users,

@@ -328,7 +328,7 @@ fn hour<E: Engine>() {
         let cpu = cpu_seconds() - cpu;
         #[expect(
             clippy::disallowed_methods,
-            reason = "a response of the system in the form of a file"
+            reason = "the kernel reports this figure in a file"
         )]
         let status = std::fs::read_to_string("/proc/self/status").expect("Linux tells");
         let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub fn thread_cpu_time() -> Duration {
     #[expect(
         clippy::disallowed_methods,
-        reason = "a response of the system in the form of a file"
+        reason = "the kernel reports this figure in a file"
     )]
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = told.and_then(|text| text.split(' ').next()?.parse().ok());

@@ -374,15 +374,11 @@ impl RaftStateMachine<Types> for StateMachine {
                 // Another state in this process: the same messages, without a network between.
                 Content::Here(other) => copy(other, state),
             }?;
-            positions.note_installed(installed.clone());
-            Ok::<_, StateError>(installed)
+            positions.note_installed(installed);
+            Ok::<_, StateError>(())
         };
-        let installed = self.deferred.run(install).await.map_err(io::Error::other)?;
+        self.deferred.run(install).await.map_err(io::Error::other)?;
         let last = meta.last_log_id;
-        if installed.log_id != last.as_ref().map(convert::log_id_out) {
-            // The next start trusts the state's own applied id, not the head of the snapshot.
-            return Err(io::Error::other("a snapshot is not what its head says"));
-        }
         fault_point!("buggify/snapshot.installed");
         runtime::observe(|| Event::Installed {
             last: last.map_or((0, 0), |id| (term_of(&id), id.index)),

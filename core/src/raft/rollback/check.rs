@@ -269,9 +269,9 @@ impl RollbackCheck {
         convert::position_in(term, last).ok()
     }
 
-    /// Votes for nobody in the highest term that another voter knows, or beyond all terms that the
-    /// silent `voters` may know, if this node has `held` an earlier term. This node may have voted
-    /// in that term and forgotten it. Returns whether this node's vote has reached that term.
+    /// Gives up this node's vote in every term in which it may have voted and forgotten it. The
+    /// node votes for nobody in the highest term that a responding voter knows. It skips further
+    /// terms if silent `voters` may know later ones. Returns whether its vote has got that far.
     async fn forgo_votes(&self, held: PeerPosition, voters: &[BTreeSet<NodeId>]) -> bool {
         let (me, mut term) = (self.peers.identity().node, self.findings.lock().term);
         if self.findings.lock().may_have_missed_terms(voters, me) {

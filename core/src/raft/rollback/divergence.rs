@@ -8,8 +8,10 @@
 //! Terms never fall along a log. So one comparison with the committed id judges any id of the
 //! leader, also where this node's log is purged. The comparison misses no append that matters: to
 //! get past the committed index, a leader has to name its own entry at that index, or a later entry
-//! that this node has too. Equal ids stand for equal entries, because the rollback check keeps a
-//! forgotten term from being used again.
+//! that this node has too.
+//!
+//! The comparison takes equal ids for equal entries. The rollback check makes a second use of a
+//! forgotten term unlikely, but not impossible: `core/docs/raft.md` has the remaining case.
 
 use crate::raft::types::{LogId, Vote, term_of};
 

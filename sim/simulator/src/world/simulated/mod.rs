@@ -187,7 +187,7 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         &self.network
     }
 
-    /// The observer, which has observed all events so far.
+    /// The observer, which has received all events so far.
     #[must_use]
     pub fn observer(&self) -> &O {
         &self.observer
