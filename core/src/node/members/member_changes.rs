@@ -264,9 +264,7 @@ impl MemberChanges {
             ));
         }
         let node = NodeId(row.id);
-        let status = self.status.latest();
-        let status = status
-            .ok_or_else(|| Status::unavailable("this node has just begun to lead: try again"))?;
+        let status = self.status_with(node).await?;
         let responds = status
             .nodes
             .iter()
@@ -290,6 +288,21 @@ impl MemberChanges {
             .await?;
         }
         self.wait_removed(node, &row.name).await
+    }
+
+    /// Waits for a status that has this member. An election or a join shows one round later.
+    async fn status_with(&self, node: NodeId) -> Result<Arc<membership::Status>, Status> {
+        let id = node.to_string();
+        let assessed = async {
+            loop {
+                match self.status.latest() {
+                    Some(status) if status.nodes.iter().any(|seen| seen.id == id) => return status,
+                    _ => runtime::sleep(LOOK_AGAIN).await,
+                }
+            }
+        };
+        let waited = runtime::timeout(self.node.replica.timing().request_timeout(), assessed).await;
+        waited.map_err(|_| Status::unavailable("the leader is changing: try again"))
     }
 
     async fn wait_removed(&self, node: NodeId, name: &str) -> Result<Done, Status> {

@@ -121,6 +121,10 @@ impl RoleController {
                     .note_failed_read(&error, runtime::now());
             }
         };
+        // A new cluster has a leader before its first command has made a member.
+        if members.is_empty() {
+            return;
+        }
         self.observe(&members, &raft_status);
         self.ask(&members, &raft_status).await;
         let Some(watch) = &self.watch else {
