@@ -61,6 +61,8 @@ fn example() -> RunReport {
         checks: BTreeMap::new(),
         faults: [("link-blocked".to_owned(), 4)].into(),
         recoveries: [("led".to_owned(), 3)].into(),
+        reached: BTreeMap::new(),
+        branches: Vec::new(),
         options: "nodes=3 faults=partition:1".to_owned(),
         repeat: "chaos run partitions --seed 7 --world madsim".to_owned(),
     }

@@ -45,6 +45,13 @@ pub struct RunReport {
     pub faults: BTreeMap<String, u64>,
     /// How often nodes reported each event about themselves, recovery paths included.
     pub recoveries: BTreeMap<String, u64>,
+    /// The rare events and pairs of events that the run has reached, each with its first time in
+    /// milliseconds since the faults began.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reached: BTreeMap<String, u64>,
+    /// The moments from which the run had other seeds, as its command names them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub branches: Vec<String>,
     /// Everything that the run varied.
     pub options: String,
     /// The command that repeats the run.
@@ -72,6 +79,8 @@ impl RunReport {
             checks: BTreeMap::new(),
             faults: BTreeMap::new(),
             recoveries: BTreeMap::new(),
+            reached: BTreeMap::new(),
+            branches: Vec::new(),
             options: String::new(),
             repeat: String::new(),
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::history::History;
 use quorate_reports::{RunReport, Verdict};
+use quorate_sim::cpu::thread_cpu_time;
 use quorate_sim::engine::{Madsim, Turmoil};
 use quorate_sim::trace::Keep;
 
@@ -47,6 +48,7 @@ impl Run {
     /// Judges what a world has left behind.
     #[must_use]
     pub fn judge(setup: &Setup<'_>, evidence: Evidence, transcript: Transcript) -> Self {
+        let before = thread_cpu_time();
         let judgement = judge(setup, &evidence);
         let (reason, lines) = judgement.words();
         let Judgement {
@@ -64,7 +66,8 @@ impl Run {
             trace_digest: transcript.recording.digest.to_string(),
             trace_events: transcript.recording.events,
             simulated_seconds: transcript.simulated.as_secs_f64(),
-            cpu_seconds: transcript.cpu.as_secs_f64(),
+            cpu_seconds: (transcript.cpu + thread_cpu_time() - before).as_secs_f64(),
+            reached: evidence.faults.reached.clone(),
             ..not_run(setup, reason)
         };
         if let Some(program) = &transcript.program {
@@ -100,6 +103,13 @@ pub fn not_run(setup: &Setup<'_>, reason: String) -> RunReport {
         checks: BTreeMap::new(),
         faults: BTreeMap::new(),
         recoveries: BTreeMap::new(),
+        reached: BTreeMap::new(),
+        branches: setup
+            .scenario
+            .branches
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         options: setup.to_string(),
         repeat: setup.repeat(),
     }

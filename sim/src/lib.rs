@@ -6,7 +6,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `world.rs` | a simulated world whose events go to the invariants |
-//! | `buggify.rs` | the list of the node's fault points |
+//! | `events.rs` | the names of the node's events and fault points |
 //! | `intruders/` | strangers and lying members at the ports of the nodes |
 //! | `options.rs` | everything that a run varies, from the seed, in one line |
 //! | `invariants/` | what must hold at every moment, checked as it happens |
@@ -15,8 +15,8 @@
 //! | `progress.rs` | the rule that nodes serve whenever a quorum is able to |
 //! | `prelude.rs` | what most tests of clusters import |
 
-pub mod buggify;
 pub mod cluster;
+pub mod events;
 mod intruders;
 pub mod invariants;
 pub mod liveness;
@@ -26,6 +26,6 @@ pub mod progress;
 pub mod world;
 
 pub use quorate_simulator::{
-    clock, cpu, determinism, disk, engine, faults, host, log, machine, net, outages, seed,
-    slowness, trace,
+    buggify, clock, cpu, determinism, disk, engine, faults, host, log, machine, moments, net,
+    outages, seed, slowness, trace,
 };

@@ -14,7 +14,6 @@ use quorate::raft::timing::config::{DEFAULT_HEARTBEAT, Trimming};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use crate::buggify::POINTS;
 use crate::clock::ClockError;
 use crate::disk::DiskSpeed;
 use crate::faults::{FaultOptions, Kind, domain_of};
@@ -227,8 +226,8 @@ impl Options {
     /// The names of all counts that a fault of the run, or a fault point, can raise.
     pub fn strikes(&self) -> impl Iterator<Item = &'static str> {
         let kinds = self.faults.iter().flat_map(|(kind, _)| kind.strikes());
-        let points = POINTS.iter().filter(|_| self.buggify);
-        kinds.chain(points).copied()
+        let points = crate::events::points().filter(|_| self.buggify);
+        kinds.copied().chain(points)
     }
 
     /// In half of all clusters clocks are up to twenty minutes wrong and drift as quartz does. Two

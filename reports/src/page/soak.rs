@@ -119,6 +119,9 @@ fn facts(soak: &SoakDocument) -> Vec<(&'static str, String)> {
         ("runs", runs.all().to_string()),
         ("passed", runs.pass.to_string()),
     ];
+    if !soak.corpus.is_empty() {
+        facts.push(("rare events and pairs", soak.corpus.len().to_string()));
+    }
     facts.retain(|(_, value)| !value.is_empty());
     facts
 }

@@ -5,12 +5,16 @@
 //! |---|---|
 //! | `sum` | [`ScenarioSum`], the sum of the runs of one scenario |
 //! | `failure` | [`Failure`], runs that failed in the same way |
+//! | `memory` | [`Earlier`], a failure of an earlier soak; [`Age`] |
+//! | `corpus` | [`Corpus`], the runs from which a search branches |
 //! | `release` | [`Answer`], whether the soak allows a release; [`Canary`] |
 //!
 //! Soaks of one build are [merged](SoakDocument::merge) into one. Soaks of several nights are read
 //! from a folder and shown beside each other.
 
+mod corpus;
 mod failure;
+mod memory;
 mod release;
 mod sum;
 
@@ -20,7 +24,9 @@ use quorate_jepsen_style::check::Verdict;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+pub use self::corpus::{Corpus, CorpusEntry, RunId};
 pub use self::failure::Failure;
+pub use self::memory::{Age, Earlier};
 pub use self::release::{Answer, Canary};
 pub use self::sum::{ScenarioSum, Verdicts};
 use crate::document::{self, DocumentError, Subject, Version};
@@ -64,6 +70,12 @@ pub struct SoakDocument {
     /// How many runs failed in ways that are not in `failures`, because there were too many.
     #[serde(default)]
     pub failures_left_out: u64,
+    /// The failures that earlier soaks have left open.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Earlier>,
+    /// The runs from which the next soak goes on searching.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub corpus: Corpus,
 }
 
 /// One process of a soak. Several of them share the seeds.
@@ -129,6 +141,8 @@ impl SoakDocument {
             scenarios: BTreeMap::new(),
             failures: Vec::new(),
             failures_left_out: 0,
+            earlier: Vec::new(),
+            corpus: Corpus::new(),
         }
     }
 
@@ -241,6 +255,26 @@ impl SoakDocument {
         self.failures_left_out += other.failures_left_out;
         for (name, theirs) in other.scenarios {
             self.scenarios.entry(name).or_default().merge(&theirs);
+        }
+        for theirs in other.earlier {
+            match self
+                .earlier
+                .iter_mut()
+                .find(|ours| ours.kind == theirs.kind)
+            {
+                Some(ours) => ours.is_cleared |= theirs.is_cleared,
+                None => self.earlier.push(theirs),
+            }
+        }
+        // Shards begin with the same corpus, so a sum would count its runs several times.
+        for (reached, theirs) in other.corpus {
+            if self
+                .corpus
+                .get(&reached)
+                .is_none_or(|ours| ours.runs < theirs.runs)
+            {
+                self.corpus.insert(reached, theirs);
+            }
         }
         for failure in other.failures {
             self.fail(failure);
@@ -474,6 +508,35 @@ mod tests {
         );
         let outside = soak.write().unwrap().replace("first.html", "../secret");
         assert!(SoakDocument::read(&outside).is_err());
+    }
+
+    #[test]
+    fn failure_is_new_then_ongoing_and_gone_only_when_its_run_is_cleared() {
+        let (failed, passed) = (run(Verdict::Fail, "late", 9), run(Verdict::Pass, "", 9));
+        let mut last = soak(&[]);
+        for (night, run, is_cleared, age) in [
+            ("monday", &failed, false, Some(Age::New)),
+            ("tuesday", &passed, false, Some(Age::Open)),
+            ("wednesday", &failed, true, Some(Age::Ongoing)),
+            ("thursday", &passed, true, Some(Age::Gone)),
+            ("friday", &passed, true, None),
+        ] {
+            let mut next = soak(std::slice::from_ref(run));
+            night.clone_into(&mut next.version);
+            next.remember(&[last]);
+            next.earlier
+                .iter_mut()
+                .for_each(|it| it.is_cleared = is_cleared);
+            assert_eq!(
+                next.ages(),
+                Vec::from_iter(age.map(|age| (age, "monday", "late")))
+            );
+            assert_eq!(
+                next.answer() == Answer::Yes,
+                age.is_none_or(|age| age == Age::Gone)
+            );
+            last = next;
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::fmt;
 use quorate_jepsen_style::check::Verdict;
 use serde::{Deserialize, Serialize};
 
-use super::{Ending, SoakDocument};
+use super::{Age, Ending, SoakDocument};
 use crate::exit::Exit;
 
 /// A run whose verdict is known beforehand. If it gets another verdict, the harness is broken and
@@ -137,6 +137,8 @@ impl SoakDocument {
         let listed = |what: &str, names: &[&str]| {
             (!names.is_empty()).then(|| format!("{what}: {}", few(names)))
         };
+        let open = self.ages().into_iter().filter(|it| it.0 == Age::Open);
+        let open = Vec::from_iter(open.map(|(.., kind)| kind));
         let doubts = [
             (all == 0).then(|| "nothing was run".to_owned()),
             canary.map(ToString::to_string),
@@ -155,6 +157,7 @@ impl SoakDocument {
                 .is_empty()
                 .then(|| "the soak names no catalogue".to_owned()),
             listed("scenarios that did not run", &self.skipped()),
+            listed("earlier failures that are not cleared", &open),
             listed("never exercised", &self.idle_checks()),
             listed("never struck", &self.never()),
             listed("never reached", &self.unreached()),

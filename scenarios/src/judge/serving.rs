@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use quorate_jepsen_style::check::etcd::{Call, Recording};
 use quorate_jepsen_style::check::{Report, Verdict};
+use quorate_sim::faults::Kind;
 
+use crate::scenario::names::BRANCHED;
 use crate::scenario::{Expect, Setup};
 use crate::worlds::breach::naming_a_node;
 use crate::worlds::evidence::Evidence;
@@ -99,11 +101,19 @@ fn not_struck(setup: &Setup<'_>, evidence: &Evidence) -> Option<String> {
         let counted = evidence.fired.get(name).or(evidence.told.get(name));
         counted.copied().unwrap_or(0)
     };
-    let marks = setup.marks();
+    let (scenario, taken) = (setup.scenario, count(BRANCHED));
+    if let Some(branch) = scenario.branches.get(taken as usize) {
+        return Some(format!("the moment of the branch {branch} has not come"));
+    }
+    // After a branch other faults strike than the scenario has planned.
+    let (marks, needs) = match taken > 0 && setup.may_aim() {
+        true => (Kind::all().flat_map(Kind::strikes).copied().collect(), None),
+        false => (setup.marks(), Some(&scenario.needs)),
+    };
     if !marks.is_empty() && marks.iter().all(|mark| count(mark) == 0) {
         return Some("no fault of the scenario has struck".to_owned());
     }
-    let mut needs = setup.scenario.needs.iter();
+    let mut needs = needs?.iter();
     let (name, least) = needs.find(|(name, least)| count(name) < **least)?;
     Some(format!(
         "the count of {name} is {}, and the scenario needs {least}",

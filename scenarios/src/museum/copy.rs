@@ -33,12 +33,12 @@ pub struct Build {
 
 impl Build {
     /// Plants all bugs of `table`, and builds the programs that look for the `wanted` ones. Another
-    /// choice from the same table compiles no crate again.
+    /// choice from the same table compiles no crate again. `profile` is Cargo's.
     ///
     /// # Errors
     /// Of the kind `InvalidInput` if an entry does not fit the source or does not compile. Of other
     /// kinds if the copy cannot be written or Cargo cannot be started.
-    pub fn new(checkout: &Path, table: &Table, wanted: &Table) -> io::Result<Self> {
+    pub fn new(checkout: &Path, table: &Table, wanted: &Table, profile: &str) -> io::Result<Self> {
         let invalid = |reason| io::Error::new(io::ErrorKind::InvalidInput, reason);
         let files = sources(checkout)?;
         let read = |file: &str| fs::read_to_string(checkout.join(files.get(Path::new(file))?)).ok();
@@ -52,15 +52,13 @@ impl Build {
         write_if_changed(&wrapper, b"#!/bin/sh\nexec \"$@\"\n")?;
         fs::set_permissions(&wrapper, Permissions::from_mode(0o755))?;
 
-        let chaos = home.join(if IS_RELEASE {
-            "release/chaos"
-        } else {
-            "debug/chaos"
-        });
+        let chaos = home
+            .join(if profile == "dev" { "debug" } else { profile })
+            .join("chaos");
         let bugs = table.0.iter().filter(|(_, bug)| bug.scenario().is_some());
         let names = Vec::from_iter(bugs.map(|(name, _)| name.as_str()));
         let output = cargo(checkout)
-            .args(build_arguments(wanted))
+            .args(build_arguments(wanted, profile))
             .args(["--message-format=json", "--manifest-path"])
             .arg(copy.join("Cargo.toml"))
             .env("CARGO_TARGET_DIR", &home)
@@ -99,9 +97,6 @@ impl Build {
         artifact["executable"].as_str().zip(manifest.parent())
     }
 }
-
-/// The copy has the profile of the running program, whose dependencies are compiled already.
-const IS_RELEASE: bool = !cfg!(debug_assertions);
 
 /// The checkout around the working directory, or else the one that this program was built from.
 #[must_use]
@@ -202,9 +197,9 @@ fn write_if_changed(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// The choice of packages decides the features of the dependencies. To reuse those, a build of
 /// `chaos` chooses like `cargo build --release -p quorate-scenarios` or `cargo test --workspace`.
-fn build_arguments(wanted: &Table) -> Vec<String> {
+fn build_arguments(wanted: &Table, profile: &str) -> Vec<String> {
     let tests = Vec::from_iter(wanted.0.values().filter_map(|bug| bug.test.as_ref()));
-    let mut arguments = BTreeSet::from_iter(IS_RELEASE.then(|| "--release".to_owned()));
+    let mut arguments = BTreeSet::from([format!("--profile={profile}")]);
     for test in &tests {
         arguments.insert(format!("--package={}", test.package));
         arguments.insert(match test.target.as_str() {
@@ -221,7 +216,9 @@ fn build_arguments(wanted: &Table) -> Vec<String> {
             "--test=suite"
         };
         arguments.extend(["--package=quorate-scenarios", target].map(str::to_owned));
-        if !IS_RELEASE {
+        if profile == "soak" {
+            arguments.insert("--features=quorate-scenarios/jemalloc".to_owned());
+        } else if profile == "dev" {
             arguments.extend(["--workspace", "--examples"].map(str::to_owned));
         }
     }

@@ -10,16 +10,13 @@
 //! | `compiled` | the bugs that the running program has |
 //! | `plant` | the text of source files with bugs and switches |
 //! | `copy` | the copy of the checkout, and its build |
-//! | `finding` | when a seed has found a bug |
 
 mod compiled;
 mod copy;
-mod finding;
 mod plant;
 mod table;
 
 pub use compiled::{check_compiled, in_source, program};
 pub use copy::{Build, checkout, sources};
-pub use finding::Finding;
 pub use plant::{PlantedFile, SWITCH_VARIABLE, plant};
-pub use table::{Bug, NODE_TABLE, Replacement, Table, Test};
+pub use table::{ANY_SCENARIO, Bug, NODE_TABLE, Replacement, Table, Test};

@@ -7,6 +7,8 @@ use serde::Deserialize;
 
 /// The table of the node's bugs, from the root of the checkout.
 pub const NODE_TABLE: &str = "scenarios/museum.toml";
+/// Stands for the whole catalogue, where a bug names its scenario.
+pub const ANY_SCENARIO: &str = "any";
 
 /// Bugs by their names.
 #[derive(Debug, Clone)]
@@ -112,10 +114,10 @@ impl Bug {
         once(first).chain(self.also.iter().cloned())
     }
 
-    /// The scenario that looks for the bug: `swarm`, unless the entry names a scenario or a test.
+    /// The scenario that looks for the bug: [`ANY_SCENARIO`], unless the entry names one or a test.
     #[must_use]
     pub fn scenario(&self) -> Option<&str> {
-        let default = self.test.is_none().then_some("swarm");
+        let default = self.test.is_none().then_some(ANY_SCENARIO);
         self.scenario.as_deref().or(default)
     }
 

@@ -6,7 +6,7 @@ use quorate_sim::faults::Kind;
 use quorate_sim::host::HostId;
 use serde::{Deserialize, Serialize};
 
-use super::{is_default, is_one, one, time};
+use super::{Parameters, is_default, is_one, one, time};
 
 /// The usual time between two faults, and the usual length of one.
 const USUAL: Duration = Duration::from_secs(2);
@@ -36,6 +36,9 @@ pub struct Faults {
     /// Whether the node's fault points strike. By default they do in three of four runs that draw
     /// faults.
     pub points: Option<bool>,
+    /// Whether the seed draws sequences of faults that wait for events of the nodes. By default a
+    /// swarm does, and any run that has faults does after a branch.
+    pub aimed: Option<bool>,
     /// One run in so many draws no faults. The judge then excuses no timeout and no refused token.
     pub faultless: Option<u64>,
     /// The listed faults are repeated while a count of `needs` is too low, in so many rounds at
@@ -54,19 +57,25 @@ impl Default for Faults {
             lasts: USUAL,
             drift: None,
             points: None,
+            aimed: None,
             faultless: None,
             rounds: 1,
         }
     }
 }
 
-/// A fault at a stated time.
+/// A fault at a stated time, or at an event of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listed {
-    /// When the fault strikes, counted from the moment at which the clients are ready.
-    #[serde(with = "time")]
+    /// When the fault strikes, counted from the moment at which the clients are ready. In `then` it
+    /// counts from the fault before. The default is 0s.
+    #[serde(with = "time", default)]
     pub at: Duration,
+    /// An event. From `at` on the fault waits for this event, and strikes before its node goes on.
+    pub when: Option<String>,
+    /// The machine whose event counts: `n1`, `n2`, …, or in `then` also `same`. By default any.
+    pub by: Option<Target>,
     /// The kind.
     pub kind: Kind,
     /// The targets. A kind that takes one machine strikes each of them. By default the seed draws
@@ -76,8 +85,11 @@ pub struct Listed {
     /// How long the fault lasts.
     #[serde(with = "time", default = "usual")]
     pub lasts: Duration,
-    /// The number from which rates, delays and other details follow. By default the seed draws it.
-    /// For `crash-at-write` it is the number of disk operations before the crash.
+    /// Parameters by name, such as `{ delay = "300ms" }`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub with: Parameters,
+    /// The number from which all details follow that `with` does not state. By default the seed
+    /// draws it.
     pub variant: Option<u32>,
     /// How often the fault strikes. Each repetition has the next variant.
     #[serde(default = "one", skip_serializing_if = "is_one")]
@@ -85,6 +97,9 @@ pub struct Listed {
     /// The time from one repetition to the next.
     #[serde(with = "time", default = "usual", skip_serializing_if = "is_usual")]
     pub every: Duration,
+    /// The faults that follow this one, one after the other, as `[[fault.then]]`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub then: Vec<Listed>,
 }
 
 impl Listed {
@@ -99,7 +114,16 @@ impl Listed {
             variant: Some(variant),
             times: 1,
             every: USUAL,
+            when: None,
+            by: None,
+            with: Parameters::default(),
+            then: Vec::new(),
         }
+    }
+
+    /// This fault, and those that follow it.
+    pub fn sequence(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.then)
     }
 
     /// Each repetition as a fault of its own.
@@ -123,6 +147,8 @@ pub enum Target {
     Leader,
     /// The first node that does not lead and that the fault does not name yet.
     Follower,
+    /// The node of the event in `when`, or else the first target of the fault before.
+    Same,
     /// All nodes.
     All,
 }
@@ -134,10 +160,11 @@ impl TryFrom<String> for Target {
         match (text.as_str(), text.strip_prefix('n').map(str::parse)) {
             ("leader", _) => Ok(Self::Leader),
             ("follower", _) => Ok(Self::Follower),
+            ("same", _) => Ok(Self::Same),
             ("all", _) => Ok(Self::All),
             (_, Some(Ok(number @ 1..))) => Ok(Self::Machine(HostId::new(number))),
             _ => Err(format!(
-                "{text:?} is no target; write leader, follower, all, or n1, n2, …"
+                "{text:?} is no target; write leader, follower, same, all, or n1, n2, …"
             )),
         }
     }
@@ -149,6 +176,7 @@ impl From<Target> for String {
             Target::Machine(host) => host.to_string(),
             Target::Leader => "leader".to_owned(),
             Target::Follower => "follower".to_owned(),
+            Target::Same => "same".to_owned(),
             Target::All => "all".to_owned(),
         }
     }

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_sim::events::Source;
 use quorate_sim::faults::{Kind, Targets};
 use toml::de::{DeTable, DeValue};
 
-use super::{Expect, Listed, Scenario, Target};
+use super::{Effect, Expect, Listed, Parameters, Scenario, Target, names};
 use crate::museum;
 
 /// The most machines of a cluster, with those in reserve.
@@ -87,7 +88,7 @@ impl Scenario {
         };
         let mut scenario: Self = toml::from_str(text).map_err(|error| {
             let line = error.span().map(|span| line_at(span.start, text));
-            refusal(line, error.message().to_owned())
+            refusal(line, explain(&error, text))
         })?;
         let checked = scenario.check(kinds);
         checked.map_err(|wrong| refusal(line_of(&wrong, text), wrong.to_string()))?;
@@ -164,16 +165,125 @@ impl Scenario {
             offered("faults.swarm", kind, kinds)?;
         }
         for (index, listed) in self.listed.iter().enumerate() {
-            let key = |name| format!("fault.{index}.{name}");
-            offered(&key("kind"), listed.kind, kinds)?;
-            within(&key("at"), listed.at, Duration::ZERO..=time.faults)?;
-            within(&key("lasts"), listed.lasts, Duration::ZERO..=DAY)?;
-            within(&key("every"), listed.every, MILLISECOND..=DAY)?;
-            let fit = (time.faults - listed.at).as_millis() / listed.every.as_millis() + 1;
-            within(&key("times"), listed.times.into(), 1..=fit.min(100_000))?;
-            check_targets(&key("on"), listed, machines)?;
+            let key = format!("fault.{index}");
+            self.check_fault(&key, listed, false, kinds, machines)?;
+            for (index, next) in listed.then.iter().enumerate() {
+                self.check_fault(&format!("{key}.then.{index}"), next, true, kinds, machines)?;
+            }
+        }
+        for (index, point) in self.points.iter().enumerate() {
+            let key = |name| format!("point.{index}.{name}");
+            within(&key("at"), point.at, Duration::ZERO..=time.faults)?;
+            let source = match point.effect {
+                Effect::Fail => Source::Failure,
+                Effect::Wait | Effect::Crash => Source::Point,
+            };
+            names::point(&point.when, source).map_err(|reason| wrong(&key("when"), reason))?;
+            check_source(&key("by"), point.by, false, machines)?;
+        }
+        if !self.branches.is_sorted_by_key(|branch| branch.at) {
+            return Err(wrong("branches", "have to be in the order of their times"));
+        }
+        let needs = Vec::from_iter(self.needs.keys().cloned());
+        for (key, counts) in [
+            ("marks", &self.marks),
+            ("reaches", &self.reaches),
+            ("needs", &needs),
+        ] {
+            let checked = counts.iter().try_for_each(|count| names::count(count));
+            checked.map_err(|reason| wrong(key, reason))?;
         }
         Ok(())
+    }
+
+    /// Checks the fault in the table `table`, which `follows` another fault or not.
+    fn check_fault(
+        &self,
+        table: &str,
+        listed: &Listed,
+        follows: bool,
+        kinds: &[Kind],
+        machines: u16,
+    ) -> Result<(), Wrong> {
+        let key = |name| format!("{table}.{name}");
+        offered(&key("kind"), listed.kind, kinds)?;
+        let latest = if follows { DAY } else { self.time.faults };
+        within(&key("at"), listed.at, Duration::ZERO..=latest)?;
+        within(&key("lasts"), listed.lasts, Duration::ZERO..=DAY)?;
+        within(&key("every"), listed.every, MILLISECOND..=DAY)?;
+        let fit = (latest - listed.at).as_millis() / listed.every.as_millis() + 1;
+        let most = if follows { 1 } else { fit.min(100_000) };
+        within(&key("times"), listed.times.into(), 1..=most)?;
+        if follows && !listed.then.is_empty() {
+            return Err(wrong(
+                &key("then"),
+                "is not nested; write another [[fault.then]]",
+            ));
+        }
+        if let Some(event) = &listed.when {
+            names::event(event).map_err(|reason| wrong(&key("when"), reason))?;
+        }
+        match listed.by {
+            Some(_) if listed.when.is_none() => return Err(wrong(&key("by"), "needs `when`")),
+            Some(by) => check_source(&key("by"), by, follows, machines)?,
+            None => {}
+        }
+        if listed.on.contains(&Target::Same) && !follows && listed.when.is_none() {
+            return Err(wrong(
+                &key("on"),
+                "names same, which needs `when` or a fault before",
+            ));
+        }
+        check_targets(&key("on"), listed, machines)?;
+        check_parameters(&key("with"), listed)
+    }
+}
+
+fn check_parameters(table: &str, listed: &Listed) -> Result<(), Wrong> {
+    let (with, allowed) = (&listed.with, Parameters::of(listed.kind));
+    let key = |name: &str| format!("{table}.{name}");
+    let stated = toml::Table::try_from(with).unwrap_or_default();
+    if let Some(name) = stated.keys().find(|name| !allowed.contains(&name.as_str())) {
+        let kind = listed.kind.name();
+        return Err(wrong(
+            &key(name),
+            format!("is no parameter of {kind}, which has {allowed:?}"),
+        ));
+    }
+    within(
+        &key("delay"),
+        with.delay.unwrap_or(SECOND),
+        MILLISECOND..=DAY,
+    )?;
+    // A lost packet is sent again. `clog` is the fault that lets nothing pass.
+    let most = if listed.kind == Kind::Loss { 90 } else { 100 };
+    within(&key("percent"), with.percent.unwrap_or(1), 1..=most)?;
+    within(
+        &key("bytes-per-second"),
+        with.bytes_per_second.unwrap_or(100),
+        100..=1 << 40,
+    )?;
+    within(
+        &key("free-bytes"),
+        with.free_bytes.unwrap_or(0),
+        0..=1 << 40,
+    )?;
+    within(
+        &key("per-million"),
+        with.per_million.unwrap_or(0),
+        -500_000..=500_000,
+    )
+}
+
+/// Checks the machine whose event counts. A role would change while the trigger waits.
+fn check_source(key: &str, by: Target, follows: bool, machines: u16) -> Result<(), Wrong> {
+    match by {
+        Target::Machine(host) if host.number() <= machines => Ok(()),
+        Target::Same if follows => Ok(()),
+        _ => Err(wrong(
+            key,
+            format!("has to be one of n1 to n{machines}, or in `then` same"),
+        )),
     }
 }
 
@@ -193,7 +303,9 @@ fn check_targets(key: &str, listed: &Listed, machines: u16) -> Result<(), Wrong>
         Targets::None if named > 0 => {
             Err(wrong(key, format!("is not allowed: {name} has no target")))
         }
-        Targets::Pair if (named != 0 && named != 2) || listed.on.contains(&Target::All) => {
+        Targets::Pair | Targets::Links
+            if (named != 0 && named != 2) || listed.on.contains(&Target::All) =>
+        {
             Err(wrong(
                 key,
                 format!("has to name two machines: {name} strikes a link"),
@@ -237,6 +349,24 @@ pub(super) fn wrong(key: &str, reason: impl Into<String>) -> Wrong {
     }
 }
 
+/// The parser's message, or the right form where the message would name only types.
+fn explain(error: &toml::de::Error, text: &str) -> String {
+    let (message, root) = (
+        error.message(),
+        text.parse::<toml::Table>().unwrap_or_default(),
+    );
+    let is = |key, form: fn(&toml::Value) -> bool| root.get(key).is_some_and(form);
+    if is("faults", toml::Value::is_array) || is("fault", toml::Value::is_table) {
+        return "write [[fault]] for each listed fault, and [faults] for the drawn ones".to_owned();
+    }
+    match error.span().and_then(|span| text.get(span)) {
+        Some(value) if message.ends_with("expected a sequence") => {
+            format!("this key takes a list; write [{value}]")
+        }
+        _ => message.to_owned(),
+    }
+}
+
 /// The line of a file that has this byte, from 1.
 fn line_at(offset: usize, text: &str) -> usize {
     let before = text.bytes().take(offset);
@@ -266,6 +396,33 @@ mod tests {
     fn bad_file_is_refused_with_its_line_and_what_is_allowed() {
         let fault = "[[fault]]\nat = '1s'\nkind = 'kill'\n";
         let table = [
+            (
+                "reaches = ['instaled']",
+                "2: `reaches` names \"instaled\", which is no count; the nearest is \"installed\"",
+            ),
+            ("needs.kil = 1", "2: `needs` names \"kil\""),
+            ("[[faults]]\nkind = 'kill'", "2: write [[fault]] for each"),
+            ("[[fault]]\nat = 2", "3: a duration has quotes and a unit"),
+            (
+                &format!("{fault}on = 'leader'"),
+                "5: this key takes a list; write ['leader']",
+            ),
+            (
+                &format!("{fault}on = ['same']"),
+                "5: `on` names same, which needs `when`",
+            ),
+            (
+                &format!("{fault}with.percent = 5"),
+                "5: `percent` is no parameter of kill",
+            ),
+            (
+                &format!("{fault}[[fault.then]]\nkind = 'kill'\nwhen = 'lead'"),
+                "7: `when` names \"lead\", which is no event",
+            ),
+            (
+                "[[point]]\nwhen = 'log.taken'\nby = 'n1'\neffect = 'fail'",
+                "3: `when` names \"log.taken\", which is no point with",
+            ),
             (
                 "[cluster]\nnodez = 3",
                 "3: unknown field `nodez`, expected one of `nodes`, ",

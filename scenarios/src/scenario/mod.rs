@@ -3,17 +3,24 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `faults.rs`, `workload.rs`, `sql.rs` | the tables for faults, and for the clients of keys and of SQL |
+//! | `parameters.rs`, `point.rs` | the details of a fault by name; a stated effect of a fault point |
+//! | `branch.rs` | a moment from which a run has another seed |
+//! | `names.rs` | the names of events and counts |
 //! | `file.rs`, `time.rs` | reads, checks and writes a file; the form of durations |
 //! | `overrides.rs` | what a command line may change |
 //! | `catalog.rs` | the built-in scenarios, by name |
 //! | `engine.rs`, `processes.rs` | the worlds by name, and what real processes can run |
 //! | `setup.rs` | one run: a scenario, a seed, a world, and the options that follow |
 
+mod branch;
 pub mod catalog;
 pub mod engine;
 mod faults;
 mod file;
+pub mod names;
 mod overrides;
+mod parameters;
+mod point;
 mod processes;
 mod setup;
 mod sql;
@@ -28,9 +35,12 @@ use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 use serde::{Deserialize, Serialize};
 
+pub use self::branch::Branch;
 pub use self::faults::{Faults, Listed, Target};
 pub use self::file::Refusal;
 pub use self::overrides::Overrides;
+pub use self::parameters::{Operation, Parameters};
+pub use self::point::{Effect, ListedPoint};
 pub use self::setup::Setup;
 pub use self::sql::{Sql, SqlWorkload};
 pub use self::time::parse_duration;
@@ -59,10 +69,14 @@ pub struct Scenario {
     pub seed: Option<u64>,
     /// The world of a run, unless the command line names one.
     pub world: Option<EngineName>,
-    /// What the cluster has to do in the end.
+    /// The branches of the run, such as `["4210ms@snapshot.opened:77"]`, in the order of time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub branches: Vec<Branch>,
+    /// What the cluster has to do in the end: `convergence` or `refusal`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub expect: Expect,
-    /// A disaster that strikes after the cluster has converged and the clients have ended.
+    /// A disaster that strikes after the cluster has converged and the clients have ended:
+    /// `lost-quorum` or `lost-cluster`.
     pub disaster: Option<Disaster>,
     /// Names of counts. Faults go on until one of them is above zero, and a run without any shows
     /// nothing. Without marks, any of the scenario's faults will do.
@@ -92,6 +106,9 @@ pub struct Scenario {
     /// The faults that strike at stated times.
     #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
     pub listed: Vec<Listed>,
+    /// The stated effects of fault points.
+    #[serde(default, rename = "point", skip_serializing_if = "Vec::is_empty")]
+    pub points: Vec<ListedPoint>,
 }
 
 /// What a cluster has to do after the faults.
@@ -148,7 +165,7 @@ pub struct Times {
     /// How much longer than that the cluster may take to converge.
     #[serde(with = "time")]
     pub converge: Duration,
-    /// The bound of the [rule of progress](quorate_sim::progress).
+    /// How soon nodes have to serve whenever a quorum is able to.
     #[serde(with = "time")]
     pub progress: Duration,
 }
@@ -204,6 +221,9 @@ impl Scenario {
         options.sql = self.sql.is_drawn(seed);
         options.domains = cluster.domains.unwrap_or(options.domains);
         options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);
+        let stated = self.listed.iter().flat_map(Listed::sequence);
+        let drifts = stated.filter_map(|fault| fault.with.per_million.map(i32::abs));
+        options.drift_per_million = drifts.fold(options.drift_per_million, i32::max);
         options.buggify = faults.points.unwrap_or(options.buggify);
         let trimming = &mut options.trimming;
         trimming.snapshot_every = cluster.snapshot_every.unwrap_or(trimming.snapshot_every);

@@ -5,7 +5,7 @@ use std::fmt;
 use quorate_sim::faults::Kind;
 use toml::{Table, Value};
 
-use super::{Faults, Refusal, Scenario, Workload, time};
+use super::{Branch, Faults, Refusal, Scenario, Workload, time};
 
 /// Options that override a scenario's file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -26,6 +26,10 @@ pub struct Overrides {
     /// Switches on a planted bug. The name none switches off the bug of the file.
     #[arg(long, value_name = "NAME")]
     pub bug: Option<String>,
+    /// Takes the draws after a moment from another seed, such as 4210ms:77. With an event, such as
+    /// 4210ms@snapshot.opened:77, that seed also aims a fault at the event. May be repeated.
+    #[arg(long, value_name = "TIME[@EVENT]:SEED")]
+    pub branch: Vec<Branch>,
 }
 
 /// The options as they are typed, each after a space.
@@ -43,7 +47,8 @@ impl fmt::Display for Overrides {
                 write!(f, " --{name} {value}")?;
             }
         }
-        Ok(())
+        let mut branches = self.branch.iter();
+        branches.try_for_each(|branch| write!(f, " --branch {branch}"))
     }
 }
 
@@ -81,6 +86,8 @@ impl Scenario {
             listed.times = u32::try_from(early).unwrap_or(listed.times);
         }
         self.listed.retain(|listed| listed.times > 0);
+        self.points.retain(|point| point.at <= length);
+        self.branches.retain(|branch| branch.at <= length);
     }
 
     fn apply(&mut self, overrides: &Overrides) -> Result<(), String> {
@@ -92,6 +99,7 @@ impl Scenario {
             self.faults = faults(kinds, &self.faults)?;
             // These counts were about the faults of the file.
             self.listed.clear();
+            self.points.clear();
             self.marks.clear();
             self.needs.clear();
             self.reaches.clear();
@@ -99,6 +107,7 @@ impl Scenario {
         if let Some(settings) = &overrides.workload {
             self.workload = workload(settings, &self.workload)?;
         }
+        self.branches.extend_from_slice(&overrides.branch);
         if let Some(bug) = &overrides.bug {
             self.bug = (bug != "none").then(|| bug.trim_start_matches("bug/").to_owned());
         }

@@ -19,6 +19,7 @@ impl Scenario {
         cluster.reserve.get_or_insert(0);
         cluster.domains.get_or_insert(0);
         faults.points.get_or_insert(false);
+        faults.aimed.get_or_insert(false);
         if faults.swarm {
             let lacking = Kind::all().filter(|kind| !PROCESS_FAULTS.contains(kind));
             faults.except.extend(lacking);
@@ -57,6 +58,16 @@ impl Scenario {
             ("cluster.keep", cluster.keep.is_some()),
             ("cluster.kubernetes", cluster.kubernetes),
             ("sql.workloads", !self.sql.workloads.is_empty()),
+            ("branches", !self.branches.is_empty()),
+            ("point", !self.points.is_empty()),
+            ("faults.aimed", self.faults.aimed != Some(false)),
+            (
+                "fault.when",
+                self.listed
+                    .iter()
+                    .flat_map(Listed::sequence)
+                    .any(|it| it.when.is_some()),
+            ),
             ("faults.points", self.faults.points != Some(false)),
         ];
         match settings.into_iter().find(|(_, is_set)| *is_set) {

@@ -6,7 +6,7 @@ use quorate_sim::faults::Kind;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 
-use super::Scenario;
+use super::{Expect, Listed, Scenario};
 use crate::scenario::engine::EngineName;
 
 /// Everything that is decided before a run begins.
@@ -20,6 +20,9 @@ pub struct Setup<'a> {
     pub world: EngineName,
     /// What the seed has drawn for the cluster and its faults.
     pub options: Options,
+    /// Whether the run ends soon after an invariant or the rule of progress is broken. The calls of
+    /// its clients are not judged then.
+    pub ends_early: bool,
 }
 
 impl<'a> Setup<'a> {
@@ -31,6 +34,7 @@ impl<'a> Setup<'a> {
             seed,
             world,
             options: scenario.options(seed),
+            ends_early: false,
         }
     }
 
@@ -46,8 +50,16 @@ impl<'a> Setup<'a> {
     #[must_use]
     pub fn kinds(&self) -> Vec<Kind> {
         let drawn = self.options.faults.iter().map(|(kind, _)| *kind);
-        let listed = self.scenario.listed.iter().map(|listed| listed.kind);
-        drawn.chain(listed).collect()
+        let listed = self.scenario.listed.iter().flat_map(Listed::sequence);
+        drawn.chain(listed.map(|listed| listed.kind)).collect()
+    }
+
+    /// Whether a seed may aim further faults at the events of this run.
+    #[must_use]
+    pub fn may_aim(&self) -> bool {
+        self.scenario.faults.aimed != Some(false)
+            && self.scenario.expect == Expect::Convergence
+            && !self.kinds().is_empty()
     }
 
     /// The counts of which one shows that the faults have struck. A run without faults has none.

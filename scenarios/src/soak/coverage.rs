@@ -4,25 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_sim::buggify::POINTS;
+use quorate_sim::events::{self, Source};
 use quorate_sim::faults::Kind;
 
 use crate::run::Run;
-use crate::scenario::Scenario;
 use crate::scenario::catalog;
-
-/// The node's recovery paths, by the names that it reports.
-pub const RECOVERY_PATHS: [&str; 9] = [
-    "joint configuration finished",
-    "leadership transferred",
-    "memory compared and found older",
-    "raft started again",
-    "read waited for what was committed before",
-    "standby found to be without a log",
-    "voter found to be without a log",
-    "writes refused by a full disk",
-    "writes taken again after a full disk",
-];
+use crate::scenario::{Listed, Scenario};
+use crate::worlds::reached::THEN;
 
 /// The sum over runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,6 +24,8 @@ pub struct Coverage {
     /// For each place that has to be reached, in how many runs it was. A place of one scenario has
     /// that scenario's name before it.
     places: BTreeMap<String, u64>,
+    /// For each step, and each step or fault just before it: in how many runs the two met.
+    pairs: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 impl Coverage {
@@ -49,9 +39,7 @@ impl Coverage {
         let is_whole = catalog::ALL
             .iter()
             .all(|listed| scenarios.contains(&listed));
-        let of_node = POINTS
-            .into_iter()
-            .chain(RECOVERY_PATHS)
+        let of_node = events::counts(&[Source::Point, Source::Failure, Source::Recovery])
             .filter(|_| is_whole);
         let places = own.chain(of_node.map(str::to_owned));
         Self {
@@ -63,6 +51,15 @@ impl Coverage {
     /// Adds a run of a scenario.
     pub fn add(&mut self, scenario: &Scenario, run: &Run) {
         self.runs += 1;
+        for (first, step) in run
+            .report
+            .reached
+            .keys()
+            .filter_map(|it| it.split_once(THEN))
+        {
+            let before = self.pairs.entry(step.to_owned()).or_default();
+            *before.entry(first.to_owned()).or_default() += 1;
+        }
         let counts = run.report.faults.iter().chain(&run.report.recoveries);
         let raised = counts.filter(|(_, times)| **times > 0);
         let raised: BTreeSet<&str> = raised.map(|(name, _)| name.as_str()).collect();
@@ -75,7 +72,14 @@ impl Coverage {
         let requests: BTreeSet<String> = succeeded
             .map(|operation| operation.function.as_str().to_owned())
             .collect();
-        for kind in BTreeSet::from_iter(run.evidence.injected.iter().map(|fault| fault.kind)) {
+        for kind in BTreeSet::from_iter(
+            run.evidence
+                .faults
+                .injected
+                .iter()
+                .flat_map(Listed::sequence)
+                .map(|fault| fault.kind),
+        ) {
             let met = self.met.entry(kind).or_default();
             if kind.strikes().iter().any(|count| raised.contains(count)) {
                 for request in &requests {
@@ -101,7 +105,7 @@ fn places(scenario: &Scenario) -> impl Iterator<Item = (String, &str)> {
         .map(|count| (format!("{}: {count}", scenario.name), count.as_str()))
 }
 
-/// A table of faults and requests, the list of places, and a line of sums.
+/// A table of faults and requests, the places, the pairs of events, and a line of sums.
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<18}", "runs with both")?;
@@ -119,10 +123,15 @@ impl fmt::Display for Coverage {
         for (place, runs) in &self.places {
             writeln!(f, "{runs:>5} {place}")?;
         }
+        for (step, before) in &self.pairs {
+            let before = Vec::from_iter(before.iter().map(|(name, runs)| format!("{name} {runs}")));
+            writeln!(f, "pairs that end with {step}: {}", before.join(", "))?;
+        }
+        let pairs: usize = self.pairs.values().map(BTreeMap::len).sum();
         let met: usize = self.met.values().map(BTreeMap::len).sum();
         write!(
             f,
-            "\n{} runs; {met} of {} pairs of a fault and a request met; {} of {} places reached",
+            "\n{} runs; {met} of {} pairs of a fault and a request met; {pairs} pairs of events met; {} of {} places reached",
             self.runs,
             self.met.len() * self.requests.len(),
             self.places.len() - self.unreached().count(),

@@ -1,8 +1,10 @@
 //! The runs of a soak: which scenario, seed and engine come next.
 //!
-//! [`shrink`] makes a failing run small. [`coverage`] says what many runs together have tested.
+//! [`search`] adds branches of earlier runs. [`shrink`] makes a failing run small. [`coverage`] says
+//! what many runs together have tested.
 
 pub mod coverage;
+pub mod search;
 pub mod shrink;
 
 use std::num::NonZeroU32;
@@ -11,6 +13,7 @@ use std::str::FromStr;
 
 use quorate_sim::seed::Seed;
 
+use crate::scenario::Branch;
 use crate::scenario::engine::EngineName;
 
 /// The CPU seconds that a run is taken to cost until its scenario has been measured.
@@ -45,14 +48,15 @@ impl FromStr for Shard {
 /// How scenarios take turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sharing {
-    /// Each scenario runs a seed before any runs the next one. The order never varies.
+    /// Each scenario runs a seed in all engines before any runs the next seed. The order never
+    /// varies.
     Seeds,
-    /// Each scenario gets CPU time in proportion to its weight.
+    /// Each scenario gets CPU time in proportion to its weight. Each run has a seed of its own.
     Time,
 }
 
 /// A run of a soak.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
     /// The place of the scenario among the weights of the [`Schedule`].
     pub scenario: usize,
@@ -60,10 +64,13 @@ pub struct Turn {
     pub seed: Seed,
     /// The engine.
     pub world: EngineName,
+    /// The branches beyond those of the scenario.
+    pub branches: Vec<Branch>,
+    /// Whether another build has made the run, so that its branches may not exist in this one.
+    pub is_inherited: bool,
 }
 
-/// Yields the runs of a soak. Each scenario runs the seeds of the shard in order, and each seed in
-/// all engines.
+/// Yields the runs of a soak, with the seeds of its shard in order.
 #[derive(Debug, Clone)]
 pub struct Schedule {
     accounts: Vec<Account>,
@@ -72,8 +79,8 @@ pub struct Schedule {
     first: u64,
     /// The distance between two seeds of the shard.
     step: u64,
-    /// The number of runs that each scenario has at most.
-    each: u64,
+    /// The number of seeds of the shard.
+    seeds: u64,
     worlds: Vec<EngineName>,
 }
 
@@ -87,14 +94,14 @@ struct Account {
 }
 
 impl Account {
-    /// The CPU time of all started runs for each unit of weight. Runs that have not ended count
-    /// with the mean cost.
+    /// The CPU time of all started runs and half of the next one, for each unit of weight. Runs that
+    /// have not ended count with the mean cost.
     fn share(&self) -> f64 {
         let cost = match self.ended {
             0 => GUESSED_COST,
             ended => self.cpu_seconds / ended as f64,
         };
-        self.started as f64 * cost / f64::from(self.weight.max(1))
+        (self.started as f64 + 0.5) * cost / f64::from(self.weight.max(1))
     }
 }
 
@@ -121,7 +128,7 @@ impl Schedule {
             sharing,
             first,
             step,
-            each: count.saturating_mul(worlds.len() as u64),
+            seeds: count,
             worlds,
         }
     }
@@ -129,11 +136,18 @@ impl Schedule {
     /// The number of all runs, if nothing ends the soak earlier.
     #[must_use]
     pub fn runs(&self) -> u64 {
-        self.each.saturating_mul(self.accounts.len() as u64)
+        self.seeds.saturating_mul(self.runs_of_a_seed())
+    }
+
+    fn runs_of_a_seed(&self) -> u64 {
+        match self.sharing {
+            Sharing::Seeds => (self.accounts.len() * self.worlds.len()) as u64,
+            Sharing::Time => 1,
+        }
     }
 
     /// Notes the cost of a run that has ended.
-    pub fn charge(&mut self, turn: Turn, cpu_seconds: f64) {
+    pub fn charge(&mut self, turn: &Turn, cpu_seconds: f64) {
         let account = &mut self.accounts[turn.scenario];
         account.ended += 1;
         account.cpu_seconds += cpu_seconds.max(LEAST_COST);
@@ -144,21 +158,26 @@ impl Iterator for Schedule {
     type Item = Turn;
 
     fn next(&mut self) -> Option<Turn> {
-        let (sharing, each, worlds) = (self.sharing, self.each, self.worlds.len() as u64);
+        let (sharing, worlds) = (self.sharing, self.worlds.len() as u64);
+        let started: u64 = self.accounts.iter().map(|account| account.started).sum();
+        let place = started
+            .checked_div(self.runs_of_a_seed())
+            .filter(|it| *it < self.seeds)?;
         let used = |account: &Account| match sharing {
             Sharing::Seeds => (account.started / worlds) as f64,
             Sharing::Time => account.share(),
         };
         let accounts = self.accounts.iter_mut().enumerate();
-        let (scenario, account) = accounts
-            .filter(|(_, account)| account.started < each)
-            .min_by(|(_, one), (_, other)| used(one).total_cmp(&used(other)))?;
+        let (scenario, account) =
+            accounts.min_by(|(_, one), (_, other)| used(one).total_cmp(&used(other)))?;
         let number = account.started;
         account.started += 1;
         Some(Turn {
             scenario,
-            seed: Seed::new(self.first + number / worlds * self.step),
+            seed: Seed::new(self.first + place * self.step),
             world: self.worlds[(number % worlds) as usize],
+            branches: Vec::new(),
+            is_inherited: false,
         })
     }
 }
@@ -182,6 +201,8 @@ mod tests {
                 scenario,
                 seed,
                 world,
+                branches: Vec::new(),
+                is_inherited: false,
             })
         };
         let expected = [(0, 1), (1, 1), (0, 2), (1, 2)].map(in_both).concat();
@@ -210,7 +231,7 @@ mod tests {
         while spent.iter().sum::<f64>() < 600.0 {
             let turn = schedule.next().unwrap();
             spent[turn.scenario] += costs[turn.scenario];
-            schedule.charge(turn, costs[turn.scenario]);
+            schedule.charge(&turn, costs[turn.scenario]);
         }
         for (spent, share) in spent.into_iter().zip([100.0, 100.0, 400.0]) {
             assert!((spent - share).abs() < 5.0, "{spent} instead of {share}");

@@ -9,7 +9,7 @@
 //! value trees of `proptest` assume. So the search makes the failure more likely first, by dropping
 //! the kinds of requests that it does not need. Then it tries short runs with further seeds.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_reports::{RunReport, Verdict};
 use quorate_sim::seed::Seed;
@@ -18,12 +18,17 @@ use quorate_sim::trace::Keep;
 use crate::clients::etcd::stated;
 use crate::run::{Run, run};
 use crate::scenario::engine::EngineName;
-use crate::scenario::{Expect, Faults, RequestKind, Scenario, Setup, Sql};
+use crate::scenario::{Branch, Expect, Faults, RequestKind, Scenario, Setup, Sql};
+use crate::worlds::evidence::FaultPhase;
 
 /// So few operations are read at a glance.
 const FEW: u64 = 10;
 /// How many seeds a run with so few operations gets.
 const SEEDS: u64 = 16;
+/// How many branches from a moment have to fail, for the failure to count as certain there.
+pub const BRANCHES: u64 = 4;
+/// How exactly that moment is sought.
+const RESOLUTION: Duration = Duration::from_millis(200);
 
 /// A small scenario that fails like a larger one.
 #[derive(Debug, Clone)]
@@ -32,15 +37,20 @@ pub struct Shrunk {
     pub scenario: Scenario,
     /// The report of its run.
     pub report: RunReport,
-    /// The number of faults in its run.
+    /// The number of faults in its run, with the effects of fault points.
     pub faults: usize,
     /// The number of operations in its run, without the calls that a workload makes in any case.
     pub operations: u64,
     /// How many runs the search took.
     pub runs: u32,
+    /// Whether the search has ended before its CPU time did.
+    pub is_complete: bool,
+    /// The earliest tried moment of the large run from which all of [`BRANCHES`] other seeds fail in
+    /// the same way, on the clock of its trace. The cause is likely to be just before it.
+    pub certain_from: Option<Duration>,
 }
 
-/// Shrinks a failing run. No further run begins after `within` of real time. Returns `None` if the
+/// Shrinks a failing run. No further run begins after `within` of CPU time. Returns `None` if the
 /// run does not fail.
 ///
 /// # Panics
@@ -52,22 +62,18 @@ pub fn shrink(
     engine: EngineName,
     within: Duration,
 ) -> Option<Shrunk> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the bound is on real time, and no run sees it"
-    )]
-    let begun = Instant::now();
     let first = run(&Setup::new(scenario, seed, engine), Keep::Last(1));
-    let mut search = Search {
+    let mut search = Shrinker {
         failure: failures(&first).into_iter().next()?,
         best: scenario.clone(),
+        calls: first.history.clients().count() as u64,
         run: first,
         seed,
         engine,
-        begun,
-        within,
+        left: within,
         runs: 1,
     };
+    let certain_from = search.certain_from(within * 2 / 3);
     search.list_faults();
     search.list_requests();
     loop {
@@ -83,7 +89,28 @@ pub fn shrink(
             break;
         }
     }
-    Some(search.finish())
+    Some(search.finish(certain_from))
+}
+
+/// The scenario that states all faults of a run and draws none. With the same seed it has that run.
+#[must_use]
+pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) -> Scenario {
+    let (options, mut scenario) = (scenario.options(seed), scenario.clone());
+    scenario.cluster.nodes = Some(options.nodes);
+    scenario.cluster.reserve = Some(options.reserve);
+    scenario.cluster.domains = Some(options.domains);
+    scenario.faults = Faults {
+        drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
+        aimed: Some(false),
+        ..Faults::default()
+    };
+    scenario.listed.clone_from(&faults.injected);
+    scenario.listed.sort_by_key(|fault| fault.at);
+    scenario.points.clone_from(&faults.points);
+    let times = faults.injected.iter().map(|fault| fault.at);
+    let times = times.chain(faults.points.iter().map(|point| point.at));
+    scenario.time.faults = times.fold(scenario.time.faults, Duration::max);
+    scenario
 }
 
 /// The ways in which a run has failed, each in a few words that hold no number or name. A broken
@@ -111,18 +138,20 @@ fn first_words(reason: &str) -> String {
 }
 
 /// The smallest failing scenario so far.
-struct Search {
+struct Shrinker {
     failure: String,
     best: Scenario,
     run: Run,
     seed: Seed,
     engine: EngineName,
-    begun: Instant,
-    within: Duration,
+    /// The calls of the first run. A run that ends early does not count its calls.
+    calls: u64,
+    /// The CPU time that is left.
+    left: Duration,
     runs: u32,
 }
 
-impl Search {
+impl Shrinker {
     /// Keeps a change if the scenario is another one, is valid, and fails in the same way.
     fn attempt(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
         self.attempt_with(self.seed, change)
@@ -133,37 +162,57 @@ impl Search {
         let mut candidate = self.best.clone();
         change(&mut candidate);
         let is_valid = candidate.check(&self.engine.kinds()).is_ok();
-        if candidate == self.best || !is_valid || self.begun.elapsed() >= self.within {
+        if candidate == self.best || !is_valid || self.left.is_zero() {
             return false;
         }
-        self.runs += 1;
-        let ran = run(&Setup::new(&candidate, seed, self.engine), Keep::Last(1));
-        let fails = failures(&ran).contains(&self.failure);
-        if fails {
-            (self.best, self.run, self.seed) = (candidate, ran, seed);
-        }
-        fails
+        let Some(ran) = self.failing_run(&candidate, seed) else {
+            return false;
+        };
+        (self.best, self.run, self.seed) = (candidate, ran, seed);
+        true
     }
 
-    /// Replaces what the seed has drawn by the same values, stated.
+    /// Performs a run, and returns it if it fails in the same way.
+    fn failing_run(&mut self, scenario: &Scenario, seed: Seed) -> Option<Run> {
+        let mut setup = Setup::new(scenario, seed, self.engine);
+        setup.ends_early = ["invariants", "liveness"]
+            .iter()
+            .any(|it| self.failure.starts_with(it));
+        let ran = run(&setup, Keep::Last(1));
+        let cost = ran.report.cpu_seconds.max(super::LEAST_COST);
+        self.left = self.left.saturating_sub(Duration::from_secs_f64(cost));
+        self.runs += 1;
+        failures(&ran).contains(&self.failure).then_some(ran)
+    }
+
+    /// Bisects the time of the faults for the first moment whose branches all fail. Leaves at least
+    /// `reserve` of the CPU time.
+    fn certain_from(&mut self, reserve: Duration) -> Option<Duration> {
+        let (begun, mut certain) = (self.run.evidence.faults.begun, None);
+        let (mut early, mut late) = (Duration::ZERO, self.best.time.faults);
+        while late - early >= RESOLUTION && self.left > reserve {
+            let at = early + part(late - early, 2);
+            let all_fail = (1..=BRANCHES).map(Seed::new).all(|seed| {
+                let mut branched = self.best.clone();
+                branched.branches.retain(|branch| branch.at < at);
+                branched.branches.push(Branch {
+                    at,
+                    event: None,
+                    seed,
+                });
+                self.failing_run(&branched, self.seed).is_some()
+            });
+            match all_fail {
+                true => (late, certain) = (at, Some(begun + at)),
+                false => early = at,
+            }
+        }
+        certain
+    }
+
     fn list_faults(&mut self) {
-        let (options, listed) = (
-            self.best.options(self.seed),
-            self.run.evidence.injected.clone(),
-        );
-        self.attempt(|scenario| {
-            scenario.cluster.nodes = Some(options.nodes);
-            scenario.cluster.reserve = Some(options.reserve);
-            scenario.cluster.domains = Some(options.domains);
-            scenario.faults = Faults {
-                drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
-                points: Some(options.buggify),
-                ..Faults::default()
-            };
-            let last = listed.last().map_or(Duration::ZERO, |fault| fault.at);
-            scenario.time.faults = scenario.time.faults.max(last);
-            scenario.listed = listed;
-        });
+        let stated = with_listed_faults(&self.best, self.seed, &self.run.evidence.faults);
+        self.attempt(|scenario| *scenario = stated);
     }
 
     /// The same for the kinds of requests.
@@ -238,24 +287,42 @@ impl Search {
                 for fault in &mut scenario.listed[index..] {
                     fault.at = fault.at.saturating_sub(gained);
                 }
-                scenario.time.faults -= gained;
+                scenario.end_faults_at(scenario.time.faults - gained);
             });
         }
     }
 
-    /// Drops all faults, then halves, then quarters, down to single ones.
-    fn drop_faults(&mut self) {
-        let mut size = self.best.listed.len();
-        while size > 0 && self.may_change_faults() {
+    /// Drops all items of a list, then halves, then quarters, down to single ones.
+    fn drop_from<T>(&mut self, list: impl Fn(&mut Scenario) -> &mut Vec<T>) {
+        let mut size = list(&mut self.best).len();
+        while size > 0 {
             let mut start = 0;
-            while start < self.best.listed.len() {
-                let end = self.best.listed.len().min(start + size);
-                if !self.attempt(|scenario| drop(scenario.listed.drain(start..end))) {
+            while start < list(&mut self.best).len() {
+                let end = list(&mut self.best).len().min(start + size);
+                if !self.attempt(|scenario| drop(list(scenario).drain(start..end))) {
                     start = end;
                 }
             }
-            size = if size == 1 { 0 } else { size.div_ceil(2) };
+            // A long list that resists is left for a later pass, whose runs are cheaper.
+            let is_long = list(&mut self.best).len() > 8 * size;
+            size = if size == 1 || is_long {
+                0
+            } else {
+                size.div_ceil(2)
+            };
         }
+    }
+
+    fn drop_faults(&mut self) {
+        self.attempt(|scenario| scenario.points.clear());
+        self.drop_from(|scenario| &mut scenario.branches);
+        if self.may_change_faults() {
+            self.drop_from(|scenario| &mut scenario.listed);
+            for index in 0..self.best.listed.len() {
+                self.drop_from(|scenario| &mut scenario.listed[index].then);
+            }
+        }
+        self.drop_from(|scenario| &mut scenario.points);
     }
 
     /// Ends the clients sooner, or lets them ask more seldom.
@@ -293,7 +360,9 @@ impl Search {
     }
 
     fn simplify(&mut self) {
-        self.attempt(|scenario| scenario.faults.points = Some(false));
+        if self.best.options(self.seed).buggify {
+            self.attempt(|scenario| scenario.faults.points = Some(false));
+        }
         self.attempt(|scenario| scenario.disaster = None);
         self.attempt(|scenario| scenario.cluster.reserve = Some(0));
         while self.attempt(|scenario| scenario.workload.clients /= 2) {}
@@ -307,11 +376,14 @@ impl Search {
 
     fn operations(&self) -> u64 {
         let counts = &self.run.report.operations;
-        let calls = counts.ok + counts.failed + counts.unknown;
+        let calls = match self.run.evidence.history {
+            Ok(_) => counts.ok + counts.failed + counts.unknown,
+            Err(_) => self.calls,
+        };
         calls.min(self.best.workload.operations.unwrap_or(u64::MAX))
     }
 
-    fn finish(self) -> Shrunk {
+    fn finish(self, certain_from: Option<Duration>) -> Shrunk {
         let operations = self.operations();
         let mut scenario = Scenario {
             story: format!(
@@ -332,7 +404,9 @@ impl Search {
         }
         Shrunk {
             scenario,
-            faults: self.run.evidence.injected.len(),
+            faults: self.run.evidence.faults.injected.len() + self.run.evidence.faults.points.len(),
+            certain_from,
+            is_complete: !self.left.is_zero(),
             report: self.run.report,
             operations,
             runs: self.runs,

@@ -10,7 +10,7 @@ use quorate_sim::log::LogLine;
 use quorate_sim::progress::Stall;
 
 use crate::clients::sql::Record;
-use crate::scenario::Listed;
+use crate::scenario::{Listed, ListedPoint};
 
 /// The facts by which a run is judged. All times are on the clock of the trace.
 #[derive(Debug, Clone)]
@@ -35,8 +35,8 @@ pub struct Evidence {
     pub lost_quorum: bool,
     /// The state of each node on a line, if the cluster did not converge.
     pub standing: String,
-    /// The faults, also those that found no target.
-    pub injected: Vec<Listed>,
+    /// What was done to the cluster.
+    pub faults: FaultPhase,
     /// How often each fault struck.
     pub fired: BTreeMap<String, u64>,
     /// How often nodes reported each kind of event.
@@ -60,7 +60,7 @@ impl Evidence {
             stall: None,
             lost_quorum: false,
             standing: String::new(),
-            injected: Vec::new(),
+            faults: FaultPhase::default(),
             fired: BTreeMap::new(),
             told: BTreeMap::new(),
             is_etcd: false,
@@ -72,6 +72,19 @@ impl Evidence {
         let history = Err("no client asked anything, because the cluster did not form".to_owned());
         Self::of(history, Some(format!("in the beginning: {reason}")))
     }
+}
+
+/// What happened while faults struck, as a search or a shrinker needs it.
+#[derive(Debug, Clone, Default)]
+pub struct FaultPhase {
+    /// The moment on the clock of the trace from which the times below count.
+    pub begun: Duration,
+    /// The faults, also those that found no target.
+    pub injected: Vec<Listed>,
+    /// The effects of fault points.
+    pub points: Vec<ListedPoint>,
+    /// The steps and pairs of steps, each with its first time in milliseconds.
+    pub reached: BTreeMap<String, u64>,
 }
 
 /// What a reader needs beside the evidence to follow a run. No verdict depends on it.

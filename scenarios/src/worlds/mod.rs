@@ -5,11 +5,15 @@
 //! | `simulated.rs` | a run on madsim or turmoil |
 //! | `processes/` | a run against real programs in namespaces |
 //! | `disturb.rs` | injects the faults, in either world |
+//! | `aim.rs` | draws faults that wait for events, and sequences of faults |
+//! | `reached.rs` | the steps and pairs of steps that a run has reached |
 //! | `breach.rs` | broken invariants and panics, each with its node and its time |
 //! | `evidence.rs` | what a world leaves behind |
 
+mod aim;
 pub mod breach;
 pub mod disturb;
 pub mod evidence;
 pub mod processes;
+pub mod reached;
 pub(crate) mod simulated;

@@ -25,10 +25,11 @@ use quorate_sim::world::{Pending, SimulatedTime, SimulatedWorld, World, simulate
 use crate::clients::etcd::{Endpoint, Limits, Target, Traffic};
 use crate::clients::heal::Heal;
 use crate::clients::sql;
-use crate::scenario::{Expect, Setup};
+use crate::scenario::{self, Expect, ListedPoint, Setup};
 use crate::worlds::breach::{breaches, standing};
 use crate::worlds::disturb::disturb;
-use crate::worlds::evidence::{Evidence, Transcript};
+use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
+use crate::worlds::reached::reached;
 
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
@@ -81,8 +82,16 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let asked_since = cluster.world().now();
     let history = start_clients(cluster, setup, limits, heal.clone());
     cluster.demand_progress(time.progress);
-    cluster.world().set_buggify(setup.options.buggify);
-    let injected = disturb(cluster, setup);
+    let faults = strike(cluster, setup, &heal);
+    if setup.ends_early && crate::worlds::disturb::ClusterUnderTest::is_broken(cluster) {
+        let history = Err("the run has ended at its first violation".to_owned());
+        let stall = cluster.stall().cloned();
+        return Evidence {
+            stall,
+            faults,
+            ..Evidence::of(history, None)
+        };
+    }
 
     if scenario.expect == Expect::Convergence {
         cluster.heal();
@@ -111,7 +120,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
         healed_at,
         stall,
         lost_quorum: !cluster.conditions().has_quorum(),
-        injected,
+        faults,
         fired: promoted.into_iter().collect(),
         ..Evidence::of(history, stuck)
     };
@@ -120,6 +129,34 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
         evidence.stuck = overcome.map(|why| format!("after the disaster: {why}"));
     }
     evidence
+}
+
+/// Lets the faults and the fault points strike for their time.
+fn strike<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, heal: &Heal) -> FaultPhase {
+    let world = cluster.world();
+    let begun = world.now();
+    world.set_buggify(setup.options.buggify);
+    for point in &setup.scenario.points {
+        if let scenario::Target::Machine(host) = point.by {
+            world.machine(host).points().list(point.strike());
+        }
+    }
+    world.moments().begin_record();
+    let injected = disturb(cluster, setup, &|seed| heal.branch(seed));
+    let world = cluster.world();
+    let mut points = Vec::new();
+    for host in world.hosts() {
+        let of_host = world.machine(host).points();
+        points.extend(of_host.struck().iter().map(|it| ListedPoint::of(host, it)));
+    }
+    points.sort_by_key(|point| point.at);
+    let reached = reached(&world.moments().end_record(), begun);
+    FaultPhase {
+        begun,
+        injected,
+        points,
+        reached,
+    }
 }
 
 /// Lets the clients of the etcd API prepare the cluster, and then starts them.
@@ -148,7 +185,7 @@ fn start_clients<E: Engine>(
         endpoints,
         limits,
         is_etcd: false,
-        is_faultless: faults.is_empty() && !options.buggify,
+        is_faultless: faults.is_empty() && !options.buggify && setup.scenario.points.is_empty(),
         // Several faults of one clock may overlap.
         drift_per_million: (!faults.contains(&Kind::Jump))
             .then(|| 3 * u64::from(options.drift().unsigned_abs())),

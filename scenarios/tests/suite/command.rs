@@ -214,8 +214,8 @@ fn list_hides_scenarios_that_do_not_pass() {
 
 #[test]
 fn runs_and_soaks_are_saved_as_pages() {
-    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("reports");
-    let folder = folder.to_str().expect("a path of letters");
+    let folder = tempfile::tempdir().expect("there is room");
+    let folder = folder.path().to_str().expect("a path of letters");
     #[expect(clippy::disallowed_methods, reason = "a test that reads real files")]
     let read = |name: &str| {
         let page = std::fs::read_to_string(format!("{folder}/{name}")).expect("it was written");

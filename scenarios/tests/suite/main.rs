@@ -4,10 +4,12 @@
 mod command;
 mod example;
 mod files;
+mod moments;
 mod museum;
 mod nights;
 mod pages;
 mod processes;
+mod reference;
 mod scenarios;
 mod traffic;
 

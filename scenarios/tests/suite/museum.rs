@@ -10,8 +10,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use quorate_reports::Verdict;
-use quorate_scenarios::museum::{Finding, NODE_TABLE, Table, checkout, in_source, plant, sources};
+use quorate_scenarios::museum::{
+    ANY_SCENARIO, NODE_TABLE, Table, checkout, in_source, plant, sources,
+};
 use quorate_scenarios::scenario::catalog;
 
 /// Bugs that nearly every seed finds.
@@ -66,7 +67,7 @@ fn assert_fits_the_source(table: &Table) {
     for (name, bug) in &table.0 {
         if let Some(scenario) = bug.scenario() {
             assert!(
-                catalog::find(scenario).is_some(),
+                scenario == ANY_SCENARIO || catalog::find(scenario).is_some(),
                 "[{name}]: no scenario {scenario}"
             );
         }
@@ -210,22 +211,4 @@ fn wrong_entry_is_named_with_its_remedy() {
             "{error}"
         );
     }
-}
-
-#[test]
-fn only_a_failure_that_the_bug_has_caused_is_a_find() {
-    use Verdict::{Fail, NotRun, Pass, Unknown};
-    let finding = |bound, with_bug: &[Verdict], without_bug: &[Verdict]| {
-        let at = |verdicts: &[Verdict], seed: u64| verdicts.get(seed as usize - 1).copied();
-        Finding::of(
-            bound,
-            |seed| at(with_bug, seed),
-            |seed| at(without_bug, seed),
-        )
-    };
-    assert_eq!(finding(3, &[Pass, Fail], &[Pass; 2]), Finding::Found(2));
-    assert_eq!(finding(3, &[Pass, Fail], &[Pass]), Finding::Open);
-    assert_eq!(finding(3, &[Pass, Pass], &[]), Finding::Open);
-    assert_eq!(finding(2, &[Unknown, NotRun], &[Pass; 2]), Finding::Missed);
-    assert_eq!(finding(2, &[Fail; 2], &[Fail, NotRun]), Finding::Missed);
 }

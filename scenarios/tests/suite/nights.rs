@@ -204,3 +204,53 @@ fn soaks_of_another_build_are_announced_and_listed_apart() {
     assert!(errors.contains("of another build"), "{errors}");
     assert!(text(folder.path(), "index.html").contains("0badf00d (another build)"));
 }
+
+#[test]
+fn next_night_repeats_the_failure_first_and_says_when_it_is_gone() {
+    let folder = folder();
+    let file = folder.path().join("mine.toml");
+    let night = |bug: &str, seeds: &str| {
+        let text = "story = ''\ntime = { faults = '2s', healed = '1s' }\nworkload.requests = ['put']\n\
+            fault = [{ kind = 'crash', on = ['all'], lasts = '1s' }]\n";
+        fs::write(&file, format!("{text}{bug}")).expect("a file");
+        let arguments = format!(
+            "{} --seeds {seeds} --world madsim --shrink-within 0s",
+            file.display()
+        );
+        Soak::start(folder.path(), &arguments).end().2
+    };
+    let bug = "bug = 'log.vote-not-written'";
+    for (bug, seeds, age) in [
+        (bug, "1..2", "new"),
+        (bug, "2..3", "ongoing"),
+        ("", "3..4", "gone"),
+    ] {
+        let errors = night(bug, seeds);
+        assert!(
+            errors.contains(&format!("{age}, first found in ")),
+            "{errors}"
+        );
+        assert!(text(folder.path(), "index.html").contains(&format!("<th>{age}</th>")));
+    }
+    let corpus = newest(folder.path()).corpus;
+    assert!(corpus.contains_key("log-opened → led"), "{corpus:?}");
+    Soak::start(folder.path(), "smoke --for 0s").end();
+    assert_eq!(newest(folder.path()).corpus, corpus);
+}
+
+#[test]
+fn failure_that_does_not_repeat_on_its_build_is_a_finding() {
+    let folder = folder();
+    Soak::start(
+        folder.path(),
+        "lying-disks --seeds 1..2 --world madsim --shrink-within 0s",
+    )
+    .end();
+    let mut forged = newest(folder.path());
+    "smoke".clone_into(&mut forged.failures[0].example.scenario);
+    let file = format!("soak-{}.json", forged.shards[0].id);
+    fs::write(folder.path().join(file), forged.write().expect("JSON")).expect("a file");
+    let (code, output, _) = Soak::start(folder.path(), "smoke --seeds 2..3 --world madsim").end();
+    assert!(output.contains("determinism is broken"), "{output}");
+    assert_eq!(code, Some(3));
+}

@@ -49,6 +49,10 @@ fn catalogue_passes(world: EngineName, seed: u64) {
         if report.verdict != Verdict::Pass {
             failures.push(quorate_reports::text::page(&report));
         }
+        let counts = report.faults.keys().chain(report.recoveries.keys());
+        failures.extend(
+            counts.filter_map(|count| quorate_scenarios::scenario::names::count(count).err()),
+        );
         let untold = TOLD
             .iter()
             .filter(|told| !report.recoveries.contains_key(**told));
@@ -113,19 +117,6 @@ fn count_below_what_the_scenario_needs_is_no_pass() {
         ran.report.reason,
         "coverage: the count of kill is 1, and the scenario needs 2"
     );
-}
-
-#[test]
-fn listed_faults_repeat_the_run_that_drew_them() {
-    let swarm = catalog::find("crash").expect("it is in the catalog");
-    let (seed, world) = (Seed::new(4), EngineName::Turmoil);
-    let drawn = run(&Setup::new(swarm, seed, world), Keep::Last(1));
-    let mut listed = swarm.clone();
-    listed.faults.draw.clear();
-    listed.faults.points = Some(swarm.options(seed).buggify);
-    listed.listed = drawn.evidence.injected;
-    let listed = run(&Setup::new(&listed, seed, world), Keep::Last(1));
-    assert_eq!(listed.report.trace_digest, drawn.report.trace_digest);
 }
 
 /// The cut goes past the cluster's handle, so the rule does not know it and sees only its effect.

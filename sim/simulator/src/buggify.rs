@@ -37,6 +37,26 @@ impl fmt::Display for PointEffect {
     }
 }
 
+/// The name of the event that a task has passed a point.
+#[must_use]
+pub fn event_name(point: &str) -> &str {
+    point.trim_start_matches("buggify/")
+}
+
+/// One effect of a point on one machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Strike {
+    /// The name of the point, without `buggify/`.
+    pub point: String,
+    /// Passes before this time do not count. It is in whole milliseconds since the points were
+    /// switched.
+    pub at: Duration,
+    /// How many passes go by before the one that is struck.
+    pub skip: u32,
+    /// The effect.
+    pub effect: PointEffect,
+}
+
 /// The points on one machine.
 #[derive(Debug)]
 pub struct Points {
@@ -45,6 +65,12 @@ pub struct Points {
     rng: SmallRng,
     fired: BTreeMap<&'static str, u64>,
     dark_for: Option<Duration>,
+    switched: Duration,
+    /// Strikes that were stated and have not happened yet.
+    listed: Vec<Strike>,
+    struck: Vec<Strike>,
+    /// For each point the millisecond of its last pass, and how many passes that millisecond had.
+    passes: BTreeMap<&'static str, (Duration, u32)>,
 }
 
 impl Points {
@@ -56,12 +82,33 @@ impl Points {
             rng: seed.rng(),
             fired: BTreeMap::new(),
             dark_for: None,
+            switched: Duration::ZERO,
+            listed: Vec::new(),
+            struck: Vec::new(),
+            passes: BTreeMap::new(),
         }
     }
 
-    /// Turns the points on with the seed of a run, or turns them off.
-    pub fn switch(&mut self, run: Option<Seed>) {
-        self.run = run;
+    /// Turns the points on with the seed of a run, or turns them off. Listed strikes are dropped.
+    pub fn switch(&mut self, run: Option<Seed>, now: Duration) {
+        (self.run, self.switched) = (run, now);
+        self.listed.clear();
+        self.passes.clear();
+    }
+
+    /// States a strike, which happens even if the points are off.
+    pub fn list(&mut self, strike: Strike) {
+        self.listed.push(strike);
+    }
+
+    /// All strikes so far. Points that are off and have these listed give the same run.
+    #[must_use]
+    pub fn struck(&self) -> &[Strike] {
+        &self.struck
+    }
+
+    pub(crate) fn reseed(&mut self, seed: Seed) {
+        self.rng = seed.rng();
     }
 
     /// How often each point has struck.
@@ -77,13 +124,12 @@ impl Points {
     }
 
     /// The effect on a task that passes a point now.
-    pub fn pass_point(&mut self, point: &'static str) -> Option<PointEffect> {
-        self.strikes(point)?;
-        let effect = match self.rng.random_range(0..100) {
-            0..55 => PointEffect::Delay(self.time(200)),
+    pub fn pass_point(&mut self, point: &'static str, now: Duration) -> Option<PointEffect> {
+        let effect = self.strike(point, now, |rng| match rng.random_range(0..100) {
+            0..55 => PointEffect::Delay(time(rng, 200)),
             55..96 => PointEffect::Yield,
-            _ => PointEffect::Crash(self.time(3_000)),
-        };
+            _ => PointEffect::Crash(time(rng, 3_000)),
+        })?;
         if let PointEffect::Crash(time) = effect {
             self.dark_for = Some(time);
         }
@@ -91,24 +137,49 @@ impl Points {
     }
 
     /// Whether the operation at a point fails now.
-    pub fn fails(&mut self, point: &'static str) -> bool {
-        self.strikes(point).is_some()
+    pub fn fails(&mut self, point: &'static str, now: Duration) -> bool {
+        self.strike(point, now, |_| PointEffect::Fail).is_some()
     }
 
-    fn strikes(&mut self, point: &'static str) -> Option<()> {
-        let rate = rate(self.run?, point);
-        if rate == 0 || !self.rng.random_ratio(rate, 1000) {
-            return None;
-        }
+    fn strike(
+        &mut self,
+        point: &'static str,
+        now: Duration,
+        draw: fn(&mut SmallRng) -> PointEffect,
+    ) -> Option<PointEffect> {
+        let at = Duration::from_millis(now.saturating_sub(self.switched).as_millis() as u64);
+        let passes = self.passes.entry(point).or_default();
+        let skip = if passes.0 == at { passes.1 } else { 0 };
+        *passes = (at, skip + 1);
+        let effect = self.take_listed(point, at).or_else(|| {
+            let rate = rate(self.run?, point);
+            (rate > 0 && self.rng.random_ratio(rate, 1000)).then(|| draw(&mut self.rng))
+        })?;
         *self.fired.entry(point).or_default() += 1;
-        Some(())
+        let point = event_name(point).to_owned();
+        self.struck.push(Strike {
+            point,
+            at,
+            skip,
+            effect,
+        });
+        Some(effect)
     }
 
-    /// A random time up to the given number of milliseconds, and mostly a short one.
-    fn time(&mut self, most: u32) -> Duration {
-        let part: f64 = self.rng.random_range(0.0..1.0);
-        Duration::from_millis(most.into()).mul_f64(part * part * part)
+    fn take_listed(&mut self, point: &str, at: Duration) -> Option<PointEffect> {
+        let counts = |strike: &Strike| strike.at <= at && strike.point == event_name(point);
+        let due = self.listed.iter().position(|it| counts(it) && it.skip == 0);
+        for strike in self.listed.iter_mut().filter(|it| counts(it)) {
+            strike.skip = strike.skip.saturating_sub(1);
+        }
+        Some(self.listed.remove(due?).effect)
     }
+}
+
+/// A random number of milliseconds up to `most`, and mostly a small one.
+pub fn time(rng: &mut SmallRng, most: u32) -> Duration {
+    let part: f64 = rng.random_range(0.0..1.0);
+    Duration::from_millis((f64::from(most) * part * part * part) as u64 + 1)
 }
 
 /// How often a point strikes in a run, in a thousand passes. Most points never strike.
@@ -126,14 +197,15 @@ mod tests {
 
     use super::*;
 
+    const NOW: Duration = Duration::ZERO;
     const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
     /// The effects of many points on a machine in a run.
     fn met(machine: u64, run: u64) -> Vec<Option<PointEffect>> {
         let mut points = Points::new(Seed::new(machine));
-        points.switch(Some(Seed::new(run)));
+        points.switch(Some(Seed::new(run)), NOW);
         (0..600)
-            .map(|turn| points.pass_point(NAMES[turn % NAMES.len()]))
+            .map(|turn| points.pass_point(NAMES[turn % NAMES.len()], NOW))
             .collect()
     }
 
@@ -161,9 +233,11 @@ mod tests {
     #[test]
     fn points_that_are_off_have_no_effect_and_every_firing_is_counted() {
         let mut points = Points::new(Seed::new(1));
-        assert!((0..1000).all(|_| points.pass_point("a").is_none() && !points.fails("b")));
-        points.switch((0..).map(Seed::new).find(|run| rate(*run, "a") == 100));
-        let fired = (0..1000).filter(|_| points.fails("a")).count() as u64;
+        assert!(
+            (0..1000).all(|_| points.pass_point("a", NOW).is_none() && !points.fails("b", NOW))
+        );
+        points.switch((0..).map(Seed::new).find(|run| rate(*run, "a") == 100), NOW);
+        let fired = (0..1000).filter(|_| points.fails("a", NOW)).count() as u64;
         assert!((50..200).contains(&fired), "{fired}");
         assert_eq!(points.fired(), BTreeMap::from([("a", fired)]));
     }

@@ -35,6 +35,7 @@
 //! | `observer.rs` | who receives the events that programs report |
 //! | `faults/` | faults as values, and the schedule of a run |
 //! | `buggify.rs` | faults at the fault points of a program |
+//! | `moments.rs` | triggers that stop a world at an event of a program |
 //! | `determinism.rs` | two runs of one seed, compared |
 //! | `cpu.rs` | the CPU time of a run |
 //! | `trace.rs` | the events of a run, and their digest |
@@ -56,6 +57,7 @@ pub mod faults;
 pub mod host;
 pub mod log;
 pub mod machine;
+pub mod moments;
 pub mod net;
 pub mod observer;
 pub mod outages;

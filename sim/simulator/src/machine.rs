@@ -10,12 +10,14 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 
-use crate::buggify::{PointEffect, Points};
+use crate::buggify::{PointEffect, Points, event_name};
 use crate::clock::MachineClock;
 use crate::disk::Disk;
 use crate::host::HostId;
+use crate::moments::Moments;
 use crate::net::Network;
 use crate::observer::Observer;
+use crate::outages::Outages;
 use crate::seed::Seed;
 use crate::slowness::{ProcessorImpairmentId, Slowness};
 use crate::trace::{Detail, Place, Trace};
@@ -43,6 +45,10 @@ pub struct Machine {
     observer: Arc<dyn Observer>,
     first_panic: Mutex<Option<Duration>>,
     points: Mutex<Points>,
+    moments: Moments,
+    outages: Outages,
+    /// Whether an event has tripped a trigger, and the world has not gone on since.
+    held: AtomicBool,
 }
 
 /// Holds the tasks of a paused machine back.
@@ -63,8 +69,11 @@ impl Machine {
         network: Network,
         trace: Trace,
         observer: Arc<dyn Observer>,
+        moments: Moments,
+        outages: Outages,
     ) -> Arc<Self> {
         let disk = Disk::new(seed.labelled("disk"));
+        disk.set_outages(outages.clone());
         network.plug(id, disk.clone());
         Arc::new(Self {
             id,
@@ -84,7 +93,35 @@ impl Machine {
             observer,
             first_panic: Mutex::default(),
             points: Mutex::new(Points::new(seed.labelled("points"))),
+            moments,
+            outages,
+            held: AtomicBool::new(false),
         })
+    }
+
+    /// Takes all further draws of the machine from another seed.
+    pub(crate) fn reseed(&self, seed: Seed) {
+        self.disk.reseed(seed.labelled("disk"));
+        *self.jitter() = seed.labelled("jitter").rng();
+        self.slowness.lock().reseed(seed.labelled("slowness"));
+        self.points().reseed(seed.labelled("points"));
+    }
+
+    /// Notes an event. If it trips a trigger, holds the machine and returns true.
+    fn trips(&self, event: &'static str, elapsed: Duration) -> bool {
+        let trips = self.moments.trips(elapsed, self.id, event);
+        if trips {
+            self.held.store(true, Ordering::SeqCst);
+            self.outages.tell();
+        }
+        trips
+    }
+
+    /// Lets a machine go on that a trigger has held.
+    pub(crate) fn release(&self) {
+        if self.held.swap(false, Ordering::SeqCst) && !self.is_paused() {
+            self.resume();
+        }
     }
 
     /// The number of the machine.
@@ -218,7 +255,10 @@ impl Machine {
 
     /// The effect on a task that passes a fault point.
     pub(crate) fn pass_point(&self, point: &'static str, elapsed: Duration) -> Option<PointEffect> {
-        let effect = self.points().pass_point(point)?;
+        let is_held = self.trips(event_name(point), elapsed);
+        let Some(effect) = self.points().pass_point(point, elapsed) else {
+            return is_held.then_some(PointEffect::Yield);
+        };
         self.note(point, effect, elapsed);
         if let PointEffect::Crash(_) = effect {
             self.disk.cut_power();
@@ -228,7 +268,8 @@ impl Machine {
 
     /// Whether an operation of a task fails at a fault point.
     pub(crate) fn fails(&self, point: &'static str, elapsed: Duration) -> bool {
-        let fails = self.points().fails(point);
+        self.trips(event_name(point), elapsed);
+        let fails = self.points().fails(point, elapsed);
         if fails {
             self.note(point, PointEffect::Fail, elapsed);
         }
@@ -246,6 +287,7 @@ impl Machine {
         if let Some((kind, detail)) = self.observer.observe(elapsed, self.id, event) {
             self.trace
                 .record(elapsed, Place::Host(self.id), kind, detail);
+            self.trips(kind, elapsed);
         }
     }
 
@@ -257,10 +299,10 @@ impl Machine {
         self.secrets.lock()
     }
 
-    /// Whether `task` has to wait because the machine is paused. Its waker is called when the pause
-    /// ends.
+    /// Whether `task` has to wait because the machine is paused or held. Its waker is called when
+    /// the machine goes on.
     pub(crate) fn holds_back(&self, task: u64, context: &Context<'_>) -> bool {
-        let paused = self.is_paused();
+        let paused = self.is_paused() || self.held.load(Ordering::SeqCst);
         if paused {
             let waker = context.waker().clone();
             self.gate.lock().waiting.insert(task, waker);

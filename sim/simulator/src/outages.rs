@@ -1,5 +1,5 @@
 //! How a world learns that a machine has lost its power. The loss happens inside the machine: at a
-//! write, or at a fault point.
+//! write, or at a fault point. A trigger that trips wakes the world in the same way.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -44,6 +44,10 @@ impl Slowness {
         }
     }
 
+    pub(crate) fn reseed(&mut self, seed: Seed) {
+        self.rng = seed.rng();
+    }
+
     /// From now on a task waits for up to `longest`.
     pub(crate) fn begin(&mut self, longest: Duration) -> ProcessorImpairmentId {
         self.begun += 1;

@@ -338,11 +338,12 @@ impl<'world, E: Engine> Cluster<'world, E> {
         }
     }
 
-    /// Lets the cluster run until this moment. Changes of the members go on meanwhile.
+    /// Lets the cluster run until this moment, or until a trigger has tripped. Changes of the
+    /// members go on meanwhile.
     pub fn wait_until(&mut self, deadline: Duration) {
-        while self.world.now() < deadline {
+        while self.world.now() < deadline && !self.world.moments().has_tripped() {
             let step = self.tend(deadline);
-            self.world.advance(step);
+            self.world.advance_to_trigger(step);
         }
     }
 

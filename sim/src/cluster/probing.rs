@@ -68,6 +68,12 @@ impl<E: Engine> Cluster<'_, E> {
         stall.map_or(Ok(()), Err)
     }
 
+    /// The first violation of the rule so far.
+    #[must_use]
+    pub fn stall(&self) -> Option<&Stall> {
+        self.probing.as_ref()?.stall.as_ref()
+    }
+
     /// What works in the cluster now.
     #[must_use]
     pub fn conditions(&self) -> Conditions {

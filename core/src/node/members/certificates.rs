@@ -266,6 +266,7 @@ impl Certificates {
             self.update_client_port();
         }
         tracing::info!("the node's certificate was renewed");
+        fault_point!("buggify/certificate.kept");
         Ok(())
     }
 

@@ -176,6 +176,7 @@ impl Rotator {
         fault_point!("buggify/rotation.decided");
         let changed = change_keys(&self.node, change, now).await;
         changed.map_err(|error| error.to_string())?;
+        fault_point!("buggify/rotation.advanced");
         let view = self.node.members.newest_view();
         let phase = KeyStatus::of(&view, &[], &[]).rotation.unwrap_or("done");
         tracing::info!(phase, "the CA rotation has taken a step");

@@ -124,6 +124,7 @@ impl SigningKey {
             let noted = change_keys(&self.node, Change::Holder(to.0), runtime::wall()).await;
             noted.map_err(|error| error.to_string())?;
         }
+        runtime::fault_point!("buggify/signer.noted");
         // The handshake compares the peer's key with its row. A peer without a row is accepted by
         // its certificate alone, which a stolen CA key can forge.
         let view = self.node.members.newest_view();

@@ -67,6 +67,7 @@ pub(super) async fn write_queue(shared: Arc<LogShared>, segment_log: SegmentLog)
 /// Runs concurrently with the next writes. After an error the next write is refused, which ends
 /// this instance.
 async fn recycle(worker: Worker, recycling: Recycling) {
+    fault_point!("buggify/log.recycling");
     if let Err(error) = worker.run(move || recycling.run()).await {
         tracing::warn!(%error, "the segments of the log could not be recycled");
     }

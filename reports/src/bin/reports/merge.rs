@@ -38,6 +38,9 @@ pub(crate) fn merge(paths: &[PathBuf], out: &Path) -> Result<(), Problem> {
     let html = page::soak(&sum, &[]).map_err(|error| error.to_string())?;
     files::write(&out.join("index.html"), &html)?;
     println!("wrote {}", out.join("index.html").display());
+    for (age, since, kind) in sum.ages() {
+        println!("{age}, first found in {since}: {kind}");
+    }
     println!("may we release? {}", sum.answer());
     Ok(())
 }

@@ -54,6 +54,9 @@ enum Command {
         /// Saves the run as a page for a browser.
         #[arg(long, value_name = "FILE")]
         report: Option<PathBuf>,
+        /// Ends the run soon after an invariant is broken, without judging the calls of clients.
+        #[arg(long)]
+        end_early: bool,
     },
     /// Runs many seeds of many scenarios, several at a time, and goes on after a failure.
     ///
@@ -73,7 +76,7 @@ enum Command {
     ///
     /// Exit status: 1 if a run failed, and otherwise 2 if a place was not reached.
     Coverage(Cover),
-    /// Plants bugs in a copy of the checkout, and prints how many seeds each took to find.
+    /// Plants bugs in a copy of the checkout, and prints how many runs each took to find.
     ///
     /// A table has four lines for a bug: its name in square brackets, then the keys `file`, `find`
     /// and `replace`. The copy is built once, in target/museum.
@@ -259,8 +262,12 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
             history,
             trace,
             report,
+            end_early,
         } => Order::Run {
-            setup: which.in_any_world(target.as_ref())?,
+            setup: Setup {
+                ends_early: end_early,
+                ..which.in_any_world(target.as_ref())?
+            },
             program: target,
             output,
             history,

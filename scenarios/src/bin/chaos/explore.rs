@@ -10,7 +10,7 @@ use quorate_reports::{Exit, Verdict};
 use quorate_scenarios::scenario::catalog;
 use quorate_scenarios::scenario::parse_duration;
 use quorate_scenarios::soak::coverage::Coverage;
-use quorate_scenarios::soak::shrink::shrink;
+use quorate_scenarios::soak::shrink::{BRANCHES, shrink};
 use quorate_scenarios::{EngineName, Scenario, Setup};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
@@ -27,7 +27,7 @@ pub(crate) struct Shrink {
     /// The file for the small scenario [default: NAME-SEED.toml]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// The time after which the search begins no further run.
+    /// The CPU time after which the search begins no further run.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     within: Duration,
 }
@@ -47,12 +47,28 @@ impl Shrink {
         let usual = || PathBuf::from(format!("{}-{seed}.toml", scenario.name));
         let path = self.to.clone().unwrap_or_else(usual);
         let saved = save(Some(&path), |mut file| {
+            if !shrunk.is_complete {
+                writeln!(
+                    file,
+                    "# The CPU time ran out. `chaos shrink` on this file goes on."
+                )?;
+            }
             file.write_all(shrunk.scenario.to_toml().as_bytes())?;
             file.flush()
         });
         if let Err(reason) = saved {
             eprintln!("chaos: {reason}");
             return Err(Exit::Harness);
+        }
+        say(&match shrunk.certain_from {
+            Some(time) => format!(
+                "certain from: {:.1} s of the trace; all {BRANCHES} branches from there fail alike",
+                time.as_secs_f64()
+            ),
+            None => "certain from: none of the tried moments".to_owned(),
+        });
+        if !shrunk.is_complete {
+            say("the CPU time has run out; a longer --within may give a smaller file");
         }
         say(&format!(
             "shrunk in {} runs: faults={} operations={}\nverdict: fail: {}\nrepeat: {} run {}",

@@ -16,7 +16,7 @@ pub(crate) struct Saver {
     folder: Option<PathBuf>,
     junit: Option<PathBuf>,
     /// The soaks that the folder held at the beginning.
-    earlier: Vec<SoakDocument>,
+    pub(crate) earlier: Vec<SoakDocument>,
 }
 
 impl Saver {
@@ -35,7 +35,7 @@ impl Saver {
             if others > 0 {
                 eprintln!(
                     "chaos: {others} of the soaks in {} are of another build; the page lists them \
-                     apart, and they count for nothing",
+                     apart, and their verdicts count for nothing",
                     folder.display()
                 );
             }
@@ -58,7 +58,9 @@ impl Saver {
         let scenario = run
             .scenario
             .replace(|letter: char| !letter.is_alphanumeric(), "-");
-        let name = format!("{scenario}-{}-{}-{build}.{extension}", run.seed, run.world);
+        let later = run.branches.iter().filter_map(|it| it.rsplit(':').next());
+        let seeds = later.fold(run.seed.to_string(), |all, seed| format!("{all}-{seed}"));
+        let name = format!("{scenario}-{seeds}-{}-{build}.{extension}", run.world);
         let path = self.folder.as_ref()?.join(&name);
         Some((name, path))
     }

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_reports::soak::{Canary, Ending, Shard};
+use quorate_reports::soak::{Canary, Ending, RunId, Shard};
 use quorate_reports::{Exit, RunReport, SoakDocument, Verdict, json};
 use quorate_scenarios::run::not_run;
 use quorate_scenarios::scenario::Refusal;
 use quorate_scenarios::scenario::catalog;
 use quorate_scenarios::soak::coverage::Coverage;
+use quorate_scenarios::soak::search::{BRANCH_PERCENT, Search};
 use quorate_scenarios::soak::{Schedule, Sharing, Turn};
 use quorate_scenarios::worlds::processes::sandbox::Sandbox;
 use quorate_scenarios::worlds::processes::{Program, needs_filter};
@@ -46,14 +47,18 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(20);
 /// How soon a signal is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The finding when one command has given two different runs.
+const NOT_REPEATED: &str =
+    "determinism is broken: a run that did not pass went otherwise when it was repeated";
+
 /// The work of a child process.
 enum Job {
     /// The run with this number in the order of their starts.
     Run(u64, Turn),
     /// The canary at this place in the document.
     Canary(usize),
-    /// The run is repeated to write its page into the file of this name.
-    Page(Box<RunReport>, Turn, String),
+    /// A run that has not passed is repeated, and may write its page into the file of this name.
+    Repeat(Box<RunReport>, Turn, Option<String>),
     /// The run, which has the page of the first name, is shrunk into the file of the second name.
     Shrink(Box<RunReport>, String, String),
 }
@@ -62,12 +67,14 @@ enum Job {
 struct Soak<'a> {
     args: &'a SoakArgs,
     scenarios: &'a [&'static Scenario],
-    schedule: Schedule,
+    search: Search<'a>,
+    /// The runs of earlier failures, which come before all others.
+    replays: Vec<Turn>,
     workers: Workers<Job>,
     /// Jobs that start before the next run, with their command lines.
-    chores: VecDeque<(Job, Vec<String>)>,
+    urgent: VecDeque<(Job, Vec<String>)>,
     /// Reports by the number of their run. They wait until all earlier runs are printed.
-    unprinted: BTreeMap<u64, (Turn, RunReport)>,
+    unprinted: BTreeMap<u64, Option<(Turn, RunReport)>>,
     started: u64,
     printed: u64,
     /// Whether `--until-found` has found its run.
@@ -156,34 +163,55 @@ impl<'a> Soak<'a> {
         for scenario in scenarios {
             document.expect(&scenario.name, []);
         }
-        let mut chores = VecDeque::new();
+        let mut urgent = VecDeque::new();
         let canaries = if args.is_real() {
             REAL_CANARIES
         } else {
             CANARIES
         };
         for (place, (name, expected)) in canaries.into_iter().enumerate() {
-            let mut arguments = run_arguments(name, 1, args.worlds()[0].name());
-            arguments.extend(args.target_option());
+            let words = [name, "--seed", "1", "--world", args.worlds()[0].name()];
+            let words = Vec::from_iter(
+                words
+                    .map(str::to_owned)
+                    .into_iter()
+                    .chain(args.target_option()),
+            );
             document.canaries.push(Canary {
-                repeat: format!(
-                    "chaos {}",
-                    [&arguments[..6], &arguments[8..]].concat().join(" ")
-                ),
+                repeat: format!("chaos run {}", words.join(" ")),
                 expected,
                 verdict: None,
             });
-            chores.push_back((Job::Canary(place), arguments));
+            urgent.push_back((Job::Canary(place), run_arguments(words)));
         }
         let saver = Saver::open(args.report.clone(), args.junit.clone(), &document.build)?;
+        let percent = args
+            .branches
+            .or(args.lasts.map(|_| BRANCH_PERCENT))
+            .unwrap_or(0);
+        let total = args
+            .seeds
+            .as_ref()
+            .filter(|_| percent == 0)
+            .map(|_| schedule.runs());
+        let mut search = Search::new(scenarios, schedule, percent);
+        if let Some(last) = saver.earlier.iter().rfind(|soak| !soak.corpus.is_empty()) {
+            search.inherit(&last.corpus, last.build == document.build);
+        }
+        document.remember(&saver.earlier);
+        let earlier = document.earlier.iter();
+        let replays = earlier
+            .filter_map(|it| search.turn(&it.run, it.build != document.build))
+            .collect();
         saver.save(&document)?;
         Ok(Self {
             args,
             scenarios,
-            progress: Progress::new(args.seeds.as_ref().map(|_| schedule.runs()), args.lasts),
-            schedule,
+            progress: Progress::new(total, args.lasts),
+            search,
+            replays,
             workers: Workers::new(),
-            chores,
+            urgent,
             unprinted: BTreeMap::new(),
             started: 0,
             printed: 0,
@@ -206,7 +234,8 @@ impl<'a> Soak<'a> {
                 && let Some((job, arguments)) = self.next()
             {
                 let timeout = match job {
-                    Job::Shrink(..) => RUN_TIMEOUT + self.args.shrink_within,
+                    // On a busy machine CPU time passes slowly.
+                    Job::Shrink(..) => RUN_TIMEOUT + self.args.shrink_within * 20,
                     _ => RUN_TIMEOUT,
                 };
                 self.workers.start(job, &arguments, timeout);
@@ -231,8 +260,8 @@ impl<'a> Soak<'a> {
     }
 
     fn next(&mut self) -> Option<(Job, Vec<String>)> {
-        if let Some(chore) = self.chores.pop_front() {
-            return Some(chore);
+        if let Some(job) = self.urgent.pop_front() {
+            return Some(job);
         }
         if self.is_found
             || self
@@ -242,14 +271,14 @@ impl<'a> Soak<'a> {
         {
             return None;
         }
-        let turn = self.schedule.next()?;
+        let turn = self.replays.pop().or_else(|| self.search.next())?;
+        let arguments = self.arguments(&turn);
         self.started += 1;
-        Some((Job::Run(self.started - 1, turn), self.arguments(turn)))
+        Some((Job::Run(self.started - 1, turn), arguments))
     }
 
-    fn arguments(&self, turn: Turn) -> Vec<String> {
-        let name = &self.scenarios[turn.scenario].arguments;
-        let mut arguments = run_arguments(name, turn.seed.number(), turn.world.name());
+    fn arguments(&self, turn: &Turn) -> Vec<String> {
+        let mut arguments = run_arguments(self.search.arguments(turn));
         arguments.extend(self.args.target_option());
         for (option, _, path) in self.real_files(turn) {
             arguments.push(format!("{option}={}", path.display()));
@@ -257,16 +286,19 @@ impl<'a> Soak<'a> {
         arguments
     }
 
-    fn setup(&self, turn: Turn) -> Setup<'static> {
-        Setup::new(self.scenarios[turn.scenario], turn.seed, turn.world)
+    fn not_run(&self, turn: &Turn, reason: String) -> RunReport {
+        not_run(
+            &Setup::new(&self.search.scenario(turn), turn.seed, turn.world),
+            reason,
+        )
     }
 
     /// The option, the name and the path of each file that a run of real processes writes.
-    fn real_files(&self, turn: Turn) -> Vec<(&'static str, String, PathBuf)> {
+    fn real_files(&self, turn: &Turn) -> Vec<(&'static str, String, PathBuf)> {
         if !self.args.is_real() {
             return Vec::new();
         }
-        let run = not_run(&self.setup(turn), String::new());
+        let run = self.not_run(turn, String::new());
         // The same seed is another run in another soak, so the name holds the soak.
         let soak = &self.document.shards[0].id;
         let file = |(option, extension)| {
@@ -277,7 +309,7 @@ impl<'a> Soak<'a> {
     }
 
     /// Keeps the files of a run of real processes if they show a new kind of failure.
-    fn sort_files(&mut self, turn: Turn, report: &RunReport, is_new: bool) {
+    fn sort_files(&mut self, turn: &Turn, report: &RunReport, is_new: bool) {
         let files = self.real_files(turn);
         if let Some((_, page, path)) = files.first()
             && is_new
@@ -300,29 +332,42 @@ impl<'a> Soak<'a> {
         let report = json::read(&ended.last_line).ok();
         match ended.job {
             Job::Run(number, turn) => {
-                let report = report.unwrap_or_else(|| {
+                let mut report = report.unwrap_or_else(|| {
                     let reason = format!("the process of the run left no report: {}", ended.status);
-                    not_run(&self.setup(turn), reason)
+                    self.not_run(&turn, reason)
                 });
-                self.schedule.charge(turn, report.cpu_seconds);
-                self.progress.count(report.verdict);
-                if !self.args.until_found {
-                    self.count(turn, &report);
+                self.search.learn(&turn, &report);
+                report.reached.clear();
+                self.clear_earlier(&turn, &report);
+                let counted = (!turn.is_obsolete(&report)).then_some((turn, report));
+                if let Some((turn, report)) = &counted {
+                    self.progress.count(report.verdict);
+                    if !self.args.until_found {
+                        self.count(turn, report);
+                    }
                 }
-                self.unprinted.insert(number, (turn, report));
+                self.unprinted.insert(number, counted);
                 self.print_in_order();
             }
             Job::Canary(place) => {
                 let verdict = report.map_or(Verdict::NotRun, |report| report.verdict);
                 self.document.canaries[place].verdict = Some(verdict);
             }
-            Job::Page(run, turn, name) => {
-                if report.is_some_and(|again| again.verdict == run.verdict) {
-                    self.document.attach(&run, Some(name.clone()), None);
-                    self.save_at = now();
-                    self.shrink(run, turn, name);
+            Job::Repeat(run, turn, page) => match report {
+                Some(again)
+                    if (again.verdict, &again.trace_digest) == (run.verdict, &run.trace_digest) =>
+                {
+                    if let Some(page) = page {
+                        self.document.attach(&run, Some(page.clone()), None);
+                        self.save_at = now();
+                        self.shrink(run, &turn, page);
+                    }
                 }
-            }
+                Some(again) if again.verdict != Verdict::NotRun => {
+                    self.harness_failed(&turn, NOT_REPEATED);
+                }
+                _ => self.harness_failed(&turn, "the second run of a failure left no verdict"),
+            },
             Job::Shrink(run, page, name) => {
                 if ended.last_line.starts_with("repeat: ") {
                     self.document.attach(&run, Some(page), Some(name));
@@ -332,8 +377,39 @@ impl<'a> Soak<'a> {
         }
     }
 
+    /// Notes that the run of an earlier failure does not fail any more. On the same build that is a
+    /// failure of the harness.
+    fn clear_earlier(&mut self, turn: &Turn, report: &RunReport) {
+        let (run, document) = (RunId::from(report), &mut self.document);
+        let has_passed = report.verdict == Verdict::Pass || turn.is_obsolete(report);
+        // A file may have been edited since, and real processes repeat no run.
+        let is_fixed = catalog::find(&self.scenarios[turn.scenario].arguments).is_some()
+            && !self.args.is_real();
+        let mut has_changed = false;
+        for earlier in document
+            .earlier
+            .iter_mut()
+            .filter(|it| has_passed && it.run == run)
+        {
+            earlier.is_cleared = !is_fixed || earlier.build != document.build;
+            has_changed |= !earlier.is_cleared;
+        }
+        if has_changed {
+            self.harness_failed(turn, NOT_REPEATED);
+        }
+    }
+
+    /// Counts a failure of the harness as a finding of its own.
+    fn harness_failed(&mut self, turn: &Turn, reason: &str) {
+        let mut report = self.not_run(turn, reason.to_owned());
+        report.repeat = report.repeat.replacen(" run ", " twice ", 1);
+        self.print(&report);
+        self.document.add(&report);
+        self.save_at = now();
+    }
+
     /// Queues the job that shrinks a failed run, unless enough have been shrunk.
-    fn shrink(&mut self, run: Box<RunReport>, turn: Turn, page: String) {
+    fn shrink(&mut self, run: Box<RunReport>, turn: &Turn, page: String) {
         let seconds = self.args.shrink_within.as_secs();
         if run.verdict == Verdict::Fail
             && seconds > 0
@@ -342,12 +418,12 @@ impl<'a> Soak<'a> {
         {
             self.shrunk += 1;
             let mut arguments = vec!["shrink".to_owned()];
-            arguments.extend_from_slice(&self.arguments(turn)[1..6]);
+            arguments.extend(self.search.arguments(turn));
             arguments.extend([
                 format!("--within={seconds}s"),
                 format!("--to={}", path.display()),
             ]);
-            self.chores
+            self.urgent
                 .push_back((Job::Shrink(run, page, name), arguments));
         }
     }
@@ -356,12 +432,15 @@ impl<'a> Soak<'a> {
     /// of workers. With `--until-found` the runs after the found one are not counted either.
     fn print_in_order(&mut self) {
         while !self.is_found
-            && let Some((turn, report)) = self.unprinted.remove(&self.printed)
+            && let Some(counted) = self.unprinted.remove(&self.printed)
         {
             self.printed += 1;
+            let Some((turn, report)) = counted else {
+                continue;
+            };
             self.print(&report);
             if self.args.until_found {
-                self.count(turn, &report);
+                self.count(&turn, &report);
                 self.is_found = report.verdict != Verdict::Pass;
             }
         }
@@ -379,8 +458,8 @@ impl<'a> Soak<'a> {
     }
 
     /// Adds a run to the sums. The first run of a kind of failure is saved and gets a page.
-    fn count(&mut self, turn: Turn, report: &RunReport) {
-        let options = self.setup(turn).options;
+    fn count(&mut self, turn: &Turn, report: &RunReport) {
+        let options = self.scenarios[turn.scenario].options(turn.seed);
         self.document.expect(&report.scenario, options.strikes());
         let is_new = self.document.add(report);
         self.sort_files(turn, report, is_new);
@@ -388,22 +467,24 @@ impl<'a> Soak<'a> {
             return;
         }
         self.save_at = now();
-        if report.verdict != Verdict::NotRun
-            && !self.args.is_real()
-            && self.pages < PAGES
-            && let Some((name, path)) = self.saver.file(&self.document.build, report, "html")
-        {
-            self.pages += 1;
-            let mut arguments = self.arguments(turn);
-            arguments.extend(["--report".to_owned(), path.display().to_string()]);
-            self.chores
-                .push_back((Job::Page(Box::new(report.clone()), turn, name), arguments));
+        if report.verdict == Verdict::NotRun || self.args.is_real() {
+            return;
         }
+        let mut arguments = self.arguments(turn);
+        let file = self.saver.file(&self.document.build, report, "html");
+        let page = file.filter(|_| self.pages < PAGES).map(|(name, path)| {
+            self.pages += 1;
+            arguments.push(format!("--report={}", path.display()));
+            name
+        });
+        let job = Job::Repeat(Box::new(report.clone()), turn.clone(), page);
+        self.urgent.push_back((job, arguments));
     }
 
     fn save(&mut self) -> Result<(), String> {
         self.save_at = now() + SAVE_INTERVAL;
         self.document.seconds = (now() - self.begun).as_secs_f64();
+        self.document.corpus.clone_from(self.search.corpus());
         let saved = self.saver.save(&self.document);
         saved.inspect_err(|problem| eprintln!("chaos: {problem}"))
     }
@@ -411,10 +492,10 @@ impl<'a> Soak<'a> {
     /// Ends all children, saves the soak and prints its sums.
     fn finish(mut self, ending: Ending) -> Exit {
         self.workers.cancel(|_| true);
-        for (turn, report) in std::mem::take(&mut self.unprinted).into_values() {
+        for (turn, report) in std::mem::take(&mut self.unprinted).into_values().flatten() {
             self.print(&report);
             if self.args.until_found {
-                self.count(turn, &report);
+                self.count(&turn, &report);
             }
         }
         self.progress.clear();
@@ -428,6 +509,9 @@ impl<'a> Soak<'a> {
         if !never.is_empty() {
             eprintln!("faults that never struck: {}", never.join(", "));
         }
+        for (age, since, kind) in document.ages() {
+            eprintln!("{age}, first found in {since}: {kind}");
+        }
         eprintln!("may we release? {}", document.answer());
         say(&document.line());
         // The scenarios that the world has refused are no failure of the harness.
@@ -440,13 +524,9 @@ impl<'a> Soak<'a> {
     }
 }
 
-/// The command line of a run whose last line is its report.
-pub(crate) fn run_arguments(scenario: &str, seed: u64, world: &str) -> Vec<String> {
-    let seed = seed.to_string();
-    let arguments = [
-        "run", scenario, "--seed", &seed, "--world", world, "-o", "json",
-    ];
-    arguments.map(str::to_owned).into()
+/// The command line of the run that these words name. Its last line of output is its report.
+pub(crate) fn run_arguments(words: Vec<String>) -> Vec<String> {
+    [vec!["run".to_owned(), "--output=json".to_owned()], words].concat()
 }
 
 /// The command that repeats the soak.
@@ -456,6 +536,7 @@ fn repeat(args: &SoakArgs, seeds: &Range<u64>) -> String {
     words.push(format!("--seeds {}..{}", seeds.start, seeds.end));
     let lasts = args.lasts.map(humantime::format_duration);
     words.extend(lasts.map(|lasts| format!("--for {}", lasts.to_string().replace(' ', ""))));
+    words.extend(args.branches.map(|percent| format!("--branches {percent}")));
     if args.shard.of.get() > 1 {
         words.push(format!("--shard {}/{}", args.shard.index, args.shard.of));
     }

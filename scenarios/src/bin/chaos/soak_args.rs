@@ -34,6 +34,9 @@ pub(crate) struct SoakArgs {
     /// alone [default: the quorate beside this program]
     #[arg(long, value_name = "NAME=PATH")]
     pub(crate) target: Option<Program>,
+    /// How many of a hundred runs are branches of earlier runs [default: 50 with --for, or else 0]
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..100))]
+    pub(crate) branches: Option<u32>,
     /// Ends the soak with the first run that does not pass.
     #[arg(long)]
     pub(crate) until_found: bool,
@@ -41,11 +44,12 @@ pub(crate) struct SoakArgs {
     #[arg(long, short, value_name = "NUMBER")]
     pub(crate) jobs: Option<NonZeroUsize>,
     /// Saves the soak in this folder while it runs: its JSON, a page that also lists the folder's
-    /// earlier soaks, and the page of one run for each kind of failure.
+    /// earlier soaks, and the page of one run for each kind of failure. The soak goes on from the
+    /// corpus and the failures of those earlier soaks.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) report: Option<PathBuf>,
-    /// With `--report`, the first five kinds of failures are shrunk, each for this long. 0s turns
-    /// that off.
+    /// With `--report`, the first five kinds of failures are shrunk, each for this CPU time. 0s
+    /// turns that off.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
     pub(crate) shrink_within: Duration,
     /// Saves the results as XML for the test pages of CI systems.

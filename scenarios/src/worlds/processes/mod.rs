@@ -55,7 +55,7 @@ use self::tracer::Tracer;
 use crate::clients::heal::Heal;
 use crate::scenario::{Scenario, Setup};
 use crate::worlds::disturb::disturb;
-use crate::worlds::evidence::{Evidence, Transcript};
+use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
 
 /// The kinds that need nftables.
 const FILTERED: [Kind; 7] = [
@@ -116,7 +116,7 @@ fn test(setup: &Setup<'_>, program: &Program, tracer: &Tracer) -> Result<Evidenc
     } else {
         let (time, heal, asked_since) = (setup.scenario.time, Heal::default(), tracer.now());
         let mut history = clients::start(&mut cluster, setup, program, heal.clone());
-        let injected = disturb(&mut cluster, setup);
+        let injected = disturb(&mut cluster, setup, &drop);
         cluster.heal();
         let healed_at = tracer.now();
         heal.announce();
@@ -126,7 +126,10 @@ fn test(setup: &Setup<'_>, program: &Program, tracer: &Tracer) -> Result<Evidenc
         Evidence {
             asked_since,
             healed_at,
-            injected,
+            faults: FaultPhase {
+                injected,
+                ..FaultPhase::default()
+            },
             ..Evidence::of(history, stuck.map(|why| format!("after the heal: {why}")))
         }
     };

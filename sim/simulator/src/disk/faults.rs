@@ -8,7 +8,10 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// How much of the unsynced changes survives a loss of power.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
 pub enum CrashMode {
     /// No change survives. Every missing sync shows on such a disk.
     Nothing,

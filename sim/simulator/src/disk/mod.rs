@@ -175,6 +175,11 @@ impl Disk {
         self.inner.state.lock().cut();
     }
 
+    /// Takes all further draws from another seed.
+    pub(crate) fn reseed(&self, seed: Seed) {
+        self.inner.state.lock().rng = seed.rng();
+    }
+
     /// Whether the power is on.
     #[must_use]
     pub fn is_powered(&self) -> bool {

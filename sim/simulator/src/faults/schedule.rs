@@ -64,6 +64,8 @@ pub enum Targets {
     One,
     /// The two ends of a link.
     Pair,
+    /// The two ends of a link, or no machine for all links.
+    Links,
     /// One side of a cut. All other machines are on the other side.
     Side,
     /// The machines in an order. Those that are not named follow by number.
@@ -75,15 +77,10 @@ impl Targets {
     #[must_use]
     pub const fn of(kind: Kind) -> Self {
         match kind {
-            Kind::CrashAll
-            | Kind::Delay
-            | Kind::LongTail
-            | Kind::Loss
-            | Kind::Narrow
-            | Kind::Join
-            | Kind::JoinTwice
-            | Kind::RotateCa
-            | Kind::Stranger => Self::None,
+            Kind::Delay | Kind::LongTail | Kind::Loss | Kind::Narrow => Self::Links,
+            Kind::CrashAll | Kind::Join | Kind::JoinTwice | Kind::RotateCa | Kind::Stranger => {
+                Self::None
+            }
             Kind::Clog | Kind::Forget | Kind::Refuse | Kind::Reset | Kind::HalfOpen => Self::Pair,
             Kind::Partition | Kind::OneWay => Self::Side,
             Kind::Ring | Kind::Bridge => Self::Order,
@@ -144,7 +141,7 @@ impl Schedule {
         let mut nodes = self.nodes.clone();
         nodes.shuffle(&mut self.rng);
         let count = match Targets::of(kind) {
-            Targets::None => 0,
+            Targets::None | Targets::Links => 0,
             Targets::One => 1,
             Targets::Pair => 2,
             Targets::Side => self.rng.random_range(1..nodes.len().max(2)),
@@ -152,6 +149,11 @@ impl Schedule {
         };
         nodes.truncate(count);
         Some(nodes)
+    }
+
+    /// Takes all further draws from another seed. The machines that may lose data stay the same.
+    pub fn reseed(&mut self, seed: Seed) {
+        self.rng = seed.labelled("schedule").rng();
     }
 
     /// Draws a variant.

@@ -153,10 +153,16 @@ impl Variant<'_> {
             }
             Kind::Ring => Fault::Link(LinkFault::Cut(Shape::Ring(self.order()))),
             Kind::Bridge => Fault::Link(LinkFault::Cut(Shape::Bridge(self.order()))),
-            Kind::Delay | Kind::LongTail | Kind::Loss | Kind::Narrow => {
+            Kind::Delay | Kind::LongTail | Kind::Loss | Kind::Narrow if self.on.is_empty() => {
                 Fault::Link(LinkFault::Everywhere(self.effect(kind)))
             }
-            Kind::Clog | Kind::Forget | Kind::Refuse => {
+            Kind::Delay
+            | Kind::LongTail
+            | Kind::Loss
+            | Kind::Narrow
+            | Kind::Clog
+            | Kind::Forget
+            | Kind::Refuse => {
                 let (one, other) = self.pair();
                 Fault::Link(LinkFault::Between(one, other, self.effect(kind)))
             }

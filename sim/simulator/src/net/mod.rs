@@ -109,6 +109,11 @@ impl Network {
         self.inner.lock()
     }
 
+    /// Takes all further draws from another seed.
+    pub(crate) fn reseed(&self, seed: Seed) {
+        self.lock().rng = seed.rng();
+    }
+
     pub(crate) fn trace(&self) -> &Trace {
         &self.trace
     }

@@ -2,10 +2,10 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `seeds` | the search by the seeds of a scenario |
+//! | `hunt` | the search by runs of scenarios |
 //! | `test_runs` | the search by a test |
 
-mod seeds;
+mod hunt;
 mod test_runs;
 
 use std::io::{self, ErrorKind};
@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_reports::Exit;
-use quorate_scenarios::museum::{Bug, Build, NODE_TABLE, Table, checkout, in_source};
+use quorate_scenarios::museum::{ANY_SCENARIO, Bug, Build, NODE_TABLE, Table, checkout, in_source};
 use quorate_scenarios::scenario::parse_duration;
+use quorate_scenarios::soak::search::BRANCH_PERCENT;
 
 /// The arguments of `chaos museum`.
 #[derive(Args, Debug)]
@@ -24,13 +25,22 @@ pub(crate) struct Museum {
     /// A table [default: scenarios/museum.toml], and then names of its bugs [default: all]
     #[arg(value_name = "TABLE.toml|BUG")]
     words: Vec<String>,
-    /// The most seeds for one bug, from 1 on. Odd seeds run on madsim, even ones on turmoil.
-    #[arg(long, value_name = "NUMBER", default_value = "200")]
+    /// The most seeds for one bug. The two engines take turns.
+    #[arg(long, value_name = "NUMBER", default_value = "1000")]
     seeds: NonZeroU64,
+    /// The first of these seeds.
+    #[arg(long, value_name = "NUMBER", default_value = "1")]
+    first_seed: u64,
+    /// How many of a hundred runs are branches of earlier runs. With 0 all seeds are blind.
+    #[arg(long, value_name = "PERCENT", default_value_t = BRANCH_PERCENT, value_parser = clap::value_parser!(u32).range(0..100))]
+    branches: u32,
+    /// Cargo's profile for the copy. With soak the build takes longer, and runs are cheapest.
+    #[arg(long, value_parser = ["dev", "release", "soak"], default_value = if cfg!(debug_assertions) { "dev" } else { "release" })]
+    profile: String,
     /// The CPU time for each bug. After it a scenario starts no further run, and a test is killed.
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     cpu: Duration,
-    /// How many runs of scenarios at a time [default: one for each processor]
+    /// How many bugs are hunted at a time [default: one for each processor]
     #[arg(long, short, value_name = "NUMBER")]
     jobs: Option<NonZeroUsize>,
 }
@@ -67,11 +77,11 @@ impl Museum {
             own.0.contains_key(name) && bug.is_in_source(name) && bug.test.is_none()
         };
         if wanted.0.iter().all(is_here) {
-            return Ok(seeds::find_all(self, &wanted, &std::env::current_exe()?));
+            return Ok(hunt::find_all(self, &wanted, &std::env::current_exe()?));
         }
-        let build = Build::new(&checkout, &table, &wanted)?;
-        let by_seeds = seeds::find_all(self, &wanted, &build.chaos);
-        Ok(test_runs::find_all(&wanted, &build, self.cpu)? && by_seeds)
+        let build = Build::new(&checkout, &table, &wanted, &self.profile)?;
+        let by_runs = hunt::find_all(self, &wanted, &build.chaos);
+        Ok(test_runs::find_all(&wanted, &build, self.cpu)? && by_runs)
     }
 }
 
@@ -94,7 +104,8 @@ fn choose(table: &Table, names: &[String]) -> Result<Table, String> {
         .0
         .retain(|name, _| names.is_empty() || names.contains(&name.as_str()));
     for (name, bug) in &wanted.0 {
-        let scenario = bug.scenario().map(crate::args::scenario).transpose();
+        let scenario = bug.scenario().filter(|name| *name != ANY_SCENARIO);
+        let scenario = scenario.map(crate::args::scenario).transpose();
         scenario.map_err(|_| format!("[{name}]: correct `scenario`"))?;
     }
     Ok(wanted)

@@ -10,6 +10,7 @@ use crate::clock::{ClockImpairment, ClockImpairmentId};
 use crate::disk::{CrashMode, Impairment, ImpairmentId};
 use crate::engine::{Engine, Scheduler};
 use crate::host::HostId;
+use crate::moments::Moment;
 use crate::net::{Rule, RuleId};
 use crate::observer::Observer;
 use crate::process::Process;
@@ -190,6 +191,12 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
 
     fn count(&mut self, place: Place, fault: &'static str, detail: String) {
         *self.fired.entry(fault).or_default() += 1;
+        let host = match place {
+            Place::Host(host) => Some(host),
+            Place::World | Place::Link(..) => None,
+        };
+        let (time, name) = (self.now(), fault);
+        self.moments.note(Moment { time, host, name });
         self.trace
             .record(self.now(), place, fault, Detail::Text(detail));
     }
@@ -343,11 +350,7 @@ impl<E: Engine, O: Observer> SimulatedTime for SimulatedWorld<E, O> {
     fn advance(&mut self, duration: Duration) {
         let target = self.now() + duration;
         while self.now() < target {
-            self.keep_appointments();
-            let next = self.agenda.keys().next().map(|(due, _)| *due);
-            let until = next.map_or(target, |due| due.min(target));
-            self.scheduler.run(until, &self.outages);
-            self.notice_power_losses();
+            self.run_towards(target);
         }
     }
 }

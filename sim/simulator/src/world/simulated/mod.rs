@@ -19,6 +19,7 @@ use crate::engine::{Engine, Init, MachineTask, Scheduler};
 use crate::host::HostId;
 use crate::log::NodeLog;
 use crate::machine::Machine;
+use crate::moments::Moments;
 use crate::net::Network;
 use crate::observer::Observer;
 use crate::outages::Outages;
@@ -70,6 +71,7 @@ pub struct SimulatedWorld<E: Engine, O: Observer = ()> {
     observer: Arc<O>,
     network: Network,
     outages: Outages,
+    moments: Moments,
     machines: BTreeMap<HostId, Plugged>,
     agenda: BTreeMap<(Duration, u64), Later>,
     planned: u64,
@@ -151,6 +153,7 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             observer: Arc::new(observer),
             network,
             outages: Outages::default(),
+            moments: Moments::default(),
             machines: BTreeMap::new(),
             agenda: BTreeMap::new(),
             planned: 0,
@@ -167,6 +170,30 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
     #[must_use]
     pub fn seed(&self) -> Seed {
         self.seed
+    }
+
+    /// Takes all further draws of links, disks, fault points and programs from another seed. The
+    /// engine keeps its stream, but orders other tasks with it as soon as one delay differs.
+    pub fn reseed(&mut self, seed: Seed) {
+        self.network.reseed(seed.labelled("network"));
+        self.crash_modes = seed.labelled("crash modes").rng();
+        for (host, plugged) in &self.machines {
+            plugged.machine.reseed(seed.indexed(host.number().into()));
+        }
+    }
+
+    /// The triggers, and the record of moments.
+    #[must_use]
+    pub fn moments(&self) -> &Moments {
+        &self.moments
+    }
+
+    /// Lets time pass, but no longer than until a trigger has tripped.
+    pub fn advance_to_trigger(&mut self, duration: Duration) {
+        let target = self.now() + duration;
+        while self.now() < target && !self.moments.has_tripped() {
+            self.run_towards(target);
+        }
     }
 
     /// The trace of the run.
@@ -208,8 +235,9 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
             self.network.clone(),
             self.trace.clone(),
             Arc::<O>::clone(&self.observer),
+            self.moments.clone(),
+            self.outages.clone(),
         );
-        machine.disk().set_outages(self.outages.clone());
         let clocked = Arc::downgrade(&machine);
         machine.disk().set_clock(Arc::new(move || {
             let wall = |machine: Arc<Machine>| machine.clock().wall(E::elapsed());
@@ -320,7 +348,7 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
     pub fn set_buggify(&mut self, on: bool) {
         let run = on.then(|| self.seed.labelled("buggify"));
         for plugged in self.machines.values() {
-            plugged.machine.points().switch(run);
+            plugged.machine.points().switch(run, self.now());
         }
     }
 
@@ -405,7 +433,20 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
         self.notice_power_losses();
     }
 
+    /// Runs until `target`, the next appointment, a loss of power or a trigger.
+    fn run_towards(&mut self, target: Duration) {
+        self.keep_appointments();
+        let next = self.agenda.keys().next().map(|(due, _)| *due);
+        let until = next.map_or(target, |due| due.min(target));
+        self.scheduler.run(until, &self.outages);
+        self.notice_power_losses();
+    }
+
+    /// Releases the machines that triggers have held, and does what is due.
     fn keep_appointments(&mut self) {
+        for plugged in self.machines.values() {
+            plugged.machine.release();
+        }
         while let Some(entry) = self.agenda.first_entry()
             && entry.key().0 <= self.scheduler.elapsed()
         {

@@ -1,0 +1,266 @@
+//! A search: fresh seeds, and branches of runs that have reached something rare.
+//!
+//! A bug often needs a rare state and then a fault at the right step. A fresh seed needs luck for
+//! both. A branch repeats a run that had the first piece of luck, and draws only the second.
+//! Antithesis and moonpool explore in this way.
+//!
+//! The search first draws a step, and then a pair that ends with this step. Both draws prefer what
+//! few runs have reached and few branches have tried. Without the first draw, a frequent step would
+//! get most branches, because it has most pairs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_reports::soak::{Corpus, CorpusEntry, RunId};
+use quorate_reports::{RunReport, Verdict};
+use quorate_sim::buggify::time;
+use quorate_sim::seed::Seed;
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+
+use super::{Schedule, Turn};
+use crate::scenario::names::{self, BRANCHED};
+use crate::scenario::{Branch, Overrides, Scenario, Setup};
+use crate::worlds::reached::THEN;
+
+/// How many of a hundred runs are branches, unless a command says otherwise.
+pub const BRANCH_PERCENT: u32 = 50;
+/// The most branches of one run.
+const DEEPEST: usize = 4;
+/// The number of fresh runs before the first branch. With fewer runs, everything looks rare.
+const WARM_UP: u32 = 8;
+
+/// Yields runs, and learns from their reports.
+#[derive(Debug)]
+pub struct Search<'a> {
+    scenarios: &'a [&'a Scenario],
+    schedule: Schedule,
+    percent: u32,
+    rng: SmallRng,
+    corpus: Corpus,
+    /// The runs of another build's corpus that were not made again yet, the rarest last.
+    inherited: Vec<Turn>,
+}
+
+impl<'a> Search<'a> {
+    /// A search in which `percent` of a hundred runs are branches. The others come from `schedule`,
+    /// which has the weights of `scenarios`. The search ends with the schedule.
+    #[must_use]
+    pub fn new(scenarios: &'a [&'a Scenario], schedule: Schedule, percent: u32) -> Self {
+        Self {
+            scenarios,
+            rng: Seed::new(schedule.first).labelled("search").rng(),
+            schedule,
+            percent,
+            corpus: Corpus::new(),
+            inherited: Vec::new(),
+        }
+    }
+
+    /// Goes on from the corpus of an earlier search. On another build a run may reach other things,
+    /// so it enters the corpus only after it was made again.
+    pub fn inherit(&mut self, corpus: &Corpus, is_same_build: bool) {
+        if is_same_build {
+            return self.corpus.clone_from(corpus);
+        }
+        let (mut entries, mut seen) = (Vec::from_iter(corpus.values()), BTreeSet::new());
+        entries.sort_by_key(|entry| entry.runs);
+        entries.retain(|entry| seen.insert(&entry.run));
+        let runs = entries.iter().rev();
+        self.inherited = runs.filter_map(|it| self.turn(&it.run, true)).collect();
+    }
+
+    /// The corpus so far.
+    #[must_use]
+    pub fn corpus(&self) -> &Corpus {
+        &self.corpus
+    }
+
+    /// A known run. `None` if this search lacks its scenario, its world or one of its events.
+    #[must_use]
+    pub fn turn(&self, run: &RunId, is_inherited: bool) -> Option<Turn> {
+        let scenario = self
+            .scenarios
+            .iter()
+            .position(|it| it.name == run.scenario)?;
+        let added = run
+            .branches
+            .get(self.scenarios[scenario].branches.len()..)?;
+        let branches: Vec<Branch> = added
+            .iter()
+            .map(|it| it.parse().ok())
+            .collect::<Option<_>>()?;
+        let world = run.world.parse().ok()?;
+        let fits = self.schedule.worlds.contains(&world) && branches.is_sorted_by_key(|it| it.at);
+        let seed = Seed::new(run.seed);
+        fits.then_some(Turn {
+            scenario,
+            seed,
+            world,
+            branches,
+            is_inherited,
+        })
+    }
+
+    /// The scenario of a run, with the run's branches.
+    #[must_use]
+    pub fn scenario(&self, turn: &Turn) -> Scenario {
+        let mut scenario = self.scenarios[turn.scenario].clone();
+        let branch = turn.branches.clone();
+        scenario.branches.extend_from_slice(&branch);
+        scenario.arguments += &Overrides {
+            branch,
+            ..Overrides::default()
+        }
+        .to_string();
+        scenario
+    }
+
+    /// The words that name a run on a command line.
+    #[must_use]
+    pub fn arguments(&self, turn: &Turn) -> Vec<String> {
+        let name = self.scenarios[turn.scenario].arguments.clone();
+        let first = [
+            name,
+            format!("--seed={}", turn.seed),
+            format!("--world={}", turn.world),
+        ];
+        let branches = turn.branches.iter().map(|it| format!("--branch={it}"));
+        first.into_iter().chain(branches).collect()
+    }
+
+    /// Learns from the report of a run.
+    pub fn learn(&mut self, turn: &Turn, report: &RunReport) {
+        if turn.branches.is_empty() {
+            self.schedule.charge(turn, report.cpu_seconds);
+        }
+        // The branches of a failure would mostly show the same failure.
+        let setup = Setup::new(self.scenarios[turn.scenario], turn.seed, turn.world);
+        if report.verdict != Verdict::Pass || !setup.may_aim() || turn.branches.len() >= DEEPEST {
+            return;
+        }
+        for (reached, at) in &report.reached {
+            let new = CorpusEntry {
+                run: report.into(),
+                at: *at,
+                cost: report.trace_events,
+                runs: 0,
+                branches: 0,
+            };
+            let entry = self
+                .corpus
+                .entry(reached.clone())
+                .or_insert_with(|| new.clone());
+            entry.runs = entry.runs.saturating_add(1);
+            // Cheap runs are preferred, and no run stays for ever.
+            let (old, cost) = (entry.cost as f64 + 1.0, new.cost as f64);
+            if self.rng.random_bool((old / (old + cost)).powi(2)) {
+                (entry.run, entry.at, entry.cost) = (new.run, new.at, new.cost);
+            }
+        }
+    }
+
+    fn branch(&mut self) -> Option<Turn> {
+        if self.corpus.values().all(|entry| entry.runs < WARM_UP) {
+            return None;
+        }
+        let mut steps: BTreeMap<&str, Vec<(&String, &CorpusEntry)>> = BTreeMap::new();
+        for (reached, entry) in self
+            .corpus
+            .iter()
+            .filter(|(_, it)| self.turn(&it.run, false).is_some())
+        {
+            let step = reached.rsplit(THEN).next()?;
+            steps.entry(step).or_default().push((reached, entry));
+        }
+        steps.retain(|step, _| names::event(step).is_ok());
+        let steps = Vec::from_iter(steps);
+        let drawn = steps.choose_weighted(&mut self.rng, |(_, entries)| {
+            let runs = entries.iter().map(|(_, it)| it.runs).max().unwrap_or(0);
+            let branches: f64 = entries.iter().map(|(_, it)| f64::from(it.branches)).sum();
+            1.0 / (1.0 + f64::from(runs) + branches)
+        });
+        let (step, entries) = drawn.ok()?;
+        let drawn = entries.choose_weighted(&mut self.rng, |(_, it)| {
+            1.0 / (1.0 + f64::from(it.runs) + f64::from(it.branches)) / (1.0 + it.cost as f64)
+        });
+        let (reached, entry) = *drawn.ok()?;
+        let mut turn = self.turn(&entry.run, false)?;
+        let (mut at, mut event) = (Duration::from_millis(entry.at), Some((*step).to_owned()));
+        // Some bugs need another order of what comes just before the step, and no fault.
+        if self.rng.random_ratio(1, 5) {
+            (at, event) = (at.saturating_sub(time(&mut self.rng, 500)), None);
+        }
+        let at = at.max(
+            self.scenario(&turn)
+                .branches
+                .last()
+                .map_or(at, |last| last.at),
+        );
+        let seed = Seed::new(self.rng.random_range(0..1_000_000));
+        turn.branches.push(Branch { at, event, seed });
+        let entry = self.corpus.get_mut(&reached.clone())?;
+        entry.branches = entry.branches.saturating_add(1);
+        Some(turn)
+    }
+}
+
+impl Iterator for Search<'_> {
+    type Item = Turn;
+
+    fn next(&mut self) -> Option<Turn> {
+        if self.rng.random_range(0..100) >= self.percent {
+            return self.schedule.next();
+        }
+        let inherited = self.inherited.pop_if(|_| self.rng.random_bool(0.5));
+        inherited
+            .or_else(|| self.branch())
+            .or_else(|| self.schedule.next())
+    }
+}
+
+impl Turn {
+    /// Whether the run is of another build, and has not come to one of its branches. Such a run does
+    /// not exist in this build, and counts only if it has failed.
+    #[must_use]
+    pub fn is_obsolete(&self, report: &RunReport) -> bool {
+        let taken = report.faults.get(BRANCHED).copied().unwrap_or(0);
+        self.is_inherited
+            && report.verdict == Verdict::Unknown
+            && taken < report.branches.len() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::catalog;
+    use crate::soak::Sharing;
+
+    #[test]
+    fn branches_go_to_the_rare_step_and_another_build_makes_its_run_again_first() {
+        let scenarios = [catalog::find("crash").unwrap()];
+        let (shard, worlds) = ("0/1".parse().unwrap(), crate::EngineName::ALL.to_vec());
+        let schedule = Schedule::new([1], Sharing::Time, &(1..101), shard, worlds);
+        let mut search = Search::new(&scenarios, schedule.clone(), 100);
+        for turn in schedule.clone() {
+            let setup = Setup::new(scenarios[0], turn.seed, turn.world);
+            let mut report = crate::run::not_run(&setup, String::new());
+            let step = if report.seed == 7 { "installed" } else { "led" };
+            (report.verdict, report.reached) = (Verdict::Pass, [(step.to_owned(), 900)].into());
+            search.learn(&turn, &report);
+        }
+        let rare = search
+            .by_ref()
+            .take(20)
+            .filter(|it| it.seed == Seed::new(7));
+        assert!(rare.filter(|it| it.branches.len() == 1).count() > 14);
+
+        let mut next = Search::new(&scenarios, schedule, 100);
+        next.inherit(search.corpus(), false);
+        assert!(next.corpus().is_empty());
+        let first = next.find(|turn| turn.is_inherited).unwrap();
+        assert_eq!((first.seed, first.branches), (Seed::new(7), vec![]));
+    }
+}
