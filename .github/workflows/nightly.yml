@@ -1,5 +1,6 @@
 # The nightly soak: one build, four shards with fresh seeds, and one page as the artifact `night`.
-# Beside it, the coverage of the catalogue and the museum of planted bugs.
+# A cache carries the corpus and the open failures to the next night. Beside the soak run real
+# processes, the coverage of the catalogue and the museum of planted bugs.
 name: Nightly soak
 
 on:
@@ -24,14 +25,19 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - run: cargo build --release --locked -p quorate-scenarios -p quorate-reports
+      - run: >
+          cargo build --profile soak --locked -p quorate-scenarios -p quorate-reports
+          --features quorate-scenarios/jemalloc
+      # Built alone, the node has no fault points.
+      - run: cargo build --profile soak --locked
       # A seed repeats only on the build that found it, so the programs are kept with the page.
       - uses: actions/upload-artifact@v4
         with:
           name: programs
           path: |
-            target/release/chaos
-            target/release/reports
+            target/soak/chaos
+            target/soak/quorate
+            target/soak/reports
           if-no-files-found: error
 
   soak:
@@ -46,6 +52,11 @@ jobs:
       - uses: actions/download-artifact@v5
         with:
           name: programs
+      - uses: actions/cache/restore@v4
+        with:
+          path: memory
+          key: night-${{ github.run_id }}
+          restore-keys: night-
       # With `exec` the signal of a cancelled job reaches `chaos`, which then saves its page.
       - name: Soak
         env:
@@ -53,6 +64,7 @@ jobs:
           SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
         run: |
           chmod +x chaos
+          mkdir -p memory && cp -r memory shard
           exec ./chaos soak --for "$DURATION" --shard "$SHARD" --tested "$GITHUB_SHA" \
             --report shard --junit shard/junit.xml
       - uses: actions/upload-artifact@v4
@@ -60,6 +72,37 @@ jobs:
         with:
           name: shard-${{ matrix.shard }}
           path: shard
+          overwrite: true
+
+  # One run at a time, because a busy machine is a fault that no scenario names.
+  processes:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: programs
+      - uses: actions/cache/restore@v4
+        with:
+          path: real
+          key: real-${{ github.run_id }}
+          restore-keys: real-
+      - name: Soak
+        run: |
+          sudo apt-get update && sudo apt-get install -y nftables
+          chmod +x chaos quorate
+          exec sudo ./chaos soak --world processes --for 1h --jobs 1 --tested "$GITHUB_SHA" --report real
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: real
+          key: real-${{ github.run_id }}-${{ github.run_attempt }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: real
+          path: real
           overwrite: true
 
   # The job fails if a run fails, or if no run reaches one of the named places.
@@ -75,7 +118,7 @@ jobs:
         shell: bash
         run: |
           chmod +x chaos
-          ./chaos coverage | tee coverage.txt
+          ./chaos coverage --seeds "${GITHUB_RUN_ID}000..${GITHUB_RUN_ID}100" | tee coverage.txt
       - uses: actions/upload-artifact@v4
         if: always()
         with:
@@ -107,7 +150,7 @@ jobs:
           TABLE: ${{ matrix.folder }}/museum.toml
         run: |
           chmod +x target/programs/chaos
-          target/programs/chaos museum "$TABLE" --cpu 10m --seeds 1000 |
+          target/programs/chaos museum "$TABLE" --cpu 10m --profile soak |
             tee -a museum.md "$GITHUB_STEP_SUMMARY"
       - uses: actions/upload-artifact@v4
         if: always()
@@ -135,6 +178,11 @@ jobs:
           chmod +x reports
           find shards -name 'soak-*.json' -exec ./reports merge --out night {} + |
             tee -a "$GITHUB_STEP_SUMMARY"
+          mkdir memory && cp night/soak.json memory/last-night.json
+      - uses: actions/cache/save@v4
+        with:
+          path: memory
+          key: night-${{ github.run_id }}-${{ github.run_attempt }}
       - uses: actions/upload-artifact@v4
         with:
           name: night

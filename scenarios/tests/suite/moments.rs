@@ -46,6 +46,7 @@ fn sequence_begins_at_its_event_and_stays_on_its_node() {
         let words = lines
             .iter()
             .map(|line| Vec::from_iter(line.split_whitespace()));
+        let words = words.skip_while(|it| it[3] != "kill");
         let kinds = ["kill", "crash", "installed", "pause"];
         let events = Vec::from_iter(words.filter(|it| kinds.contains(&it[3])).take(4));
         // The first snapshot is lost between two lines of one function.
