@@ -18,7 +18,7 @@ pub struct CorpusEntry {
     pub run: RunId,
     /// When the run reached the event, in milliseconds since its faults began.
     pub at: u64,
-    /// The number of events in the run's trace, as a measure of its cost.
+    /// The expected number of events in the trace of a branch from there.
     pub cost: u64,
     /// How many runs have reached the event.
     pub runs: u32,

@@ -1,7 +1,7 @@
 //! The runs of a soak: which scenario, seed and engine come next.
 //!
-//! [`search`] adds branches of earlier runs. [`shrink`] makes a failing run small. [`coverage`] says
-//! what many runs together have tested.
+//! [`search`] adds branches of earlier runs. [`shrink`] makes a failing run small. [`coverage`]
+//! says what many runs together have tested.
 
 pub mod coverage;
 pub mod search;
@@ -94,8 +94,8 @@ struct Account {
 }
 
 impl Account {
-    /// The CPU time of all started runs and half of the next one, for each unit of weight. Runs that
-    /// have not ended count with the mean cost.
+    /// The CPU time of all started runs and half of the next one, for each unit of weight. Runs
+    /// that have not ended count with the mean cost.
     fn share(&self) -> f64 {
         let cost = match self.ended {
             0 => GUESSED_COST,

@@ -5,8 +5,8 @@
 //! Antithesis and moonpool explore in this way.
 //!
 //! The search first draws a step, and then a pair that ends with this step. Both draws prefer what
-//! few runs have reached and few branches have tried. Without the first draw, a frequent step would
-//! get most branches, because it has most pairs.
+//! few runs have reached and few branches have tried, and what is cheap. Without the first draw, a
+//! frequent step would get most branches, because it has most pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,6 +22,7 @@ use rand::seq::IndexedRandom;
 use super::{Schedule, Turn};
 use crate::scenario::names::{self, BRANCHED};
 use crate::scenario::{Branch, Overrides, Scenario, Setup};
+use crate::worlds::disturb::AFTER_BRANCH;
 use crate::worlds::reached::THEN;
 
 /// How many of a hundred runs are branches, unless a command says otherwise.
@@ -141,10 +142,13 @@ impl<'a> Search<'a> {
             return;
         }
         for (reached, at) in &report.reached {
+            // A branch forms the cluster, runs until the moment and a little more, and heals.
+            let seconds = (Duration::from_millis(*at) + AFTER_BRANCH * 2).as_secs_f64();
             let new = CorpusEntry {
                 run: report.into(),
                 at: *at,
-                cost: report.trace_events,
+                cost: (report.trace_events as f64 * (seconds / report.simulated_seconds).min(1.0))
+                    as u64,
                 runs: 0,
                 branches: 0,
             };
@@ -179,7 +183,8 @@ impl<'a> Search<'a> {
         let drawn = steps.choose_weighted(&mut self.rng, |(_, entries)| {
             let runs = entries.iter().map(|(_, it)| it.runs).max().unwrap_or(0);
             let branches: f64 = entries.iter().map(|(_, it)| f64::from(it.branches)).sum();
-            1.0 / (1.0 + f64::from(runs) + branches)
+            let cost = entries.iter().map(|(_, it)| it.cost).min().unwrap_or(0);
+            1.0 / (1.0 + f64::from(runs) + branches) / (1.0 + cost as f64)
         });
         let (step, entries) = drawn.ok()?;
         let drawn = entries.choose_weighted(&mut self.rng, |(_, it)| {
@@ -221,8 +226,8 @@ impl Iterator for Search<'_> {
 }
 
 impl Turn {
-    /// Whether the run is of another build, and has not come to one of its branches. Such a run does
-    /// not exist in this build, and counts only if it has failed.
+    /// Whether the run is of another build, and has not come to one of its branches. Such a run
+    /// does not exist in this build, and counts only if it has failed.
     #[must_use]
     pub fn is_obsolete(&self, report: &RunReport) -> bool {
         let taken = report.faults.get(BRANCHED).copied().unwrap_or(0);

@@ -45,8 +45,8 @@ pub struct Shrunk {
     pub runs: u32,
     /// Whether the search has ended before its CPU time did.
     pub is_complete: bool,
-    /// The earliest tried moment of the large run from which all of [`BRANCHES`] other seeds fail in
-    /// the same way, on the clock of its trace. The cause is likely to be just before it.
+    /// The earliest tried moment of the large run from which all of [`BRANCHES`] other seeds fail
+    /// in the same way, on the clock of its trace. The cause is likely to be just before it.
     pub certain_from: Option<Duration>,
 }
 

@@ -19,6 +19,10 @@ use super::aim::Aim;
 use crate::scenario::names::{BRANCHED, TRIGGERED};
 use crate::scenario::{Branch, Expect, Listed, Setup, Target};
 
+/// How long faults go on at most after a branch at an event. The run is about that event, and the
+/// rest of a long scenario would only cost time.
+pub(crate) const AFTER_BRANCH: Duration = Duration::from_secs(10);
+
 /// A cluster to which faults can be done.
 pub trait ClusterUnderTest {
     /// How long the world has run.
@@ -85,6 +89,7 @@ pub fn disturb(
         armed: BTreeMap::new(),
         branches: scenario.branches.iter(),
         branch: None,
+        last: Duration::MAX,
         injected: Vec::new(),
     };
     disturbance.await_branch();
@@ -145,6 +150,8 @@ struct Disturbance<'a> {
     /// The branch that waits for its moment, and the later ones.
     branch: Option<(TriggerId, &'a Branch)>,
     branches: std::slice::Iter<'a, Branch>,
+    /// The time after which no fault strikes.
+    last: Duration,
     injected: Vec<Listed>,
 }
 
@@ -160,6 +167,9 @@ impl Disturbance<'_> {
         {
             (now, self.drawn) = (due, Some(drawn));
             self.run_until(now);
+            if now > self.last {
+                return;
+            }
             let Some(drawn) = self.drawn.take() else {
                 continue;
             };
@@ -174,6 +184,7 @@ impl Disturbance<'_> {
     /// Lets time pass until `end`, and strikes with the faults whose time or event comes.
     fn run_until(&mut self, end: Duration) {
         while !self.has_ended_early() {
+            let end = end.min(self.last);
             let next = self
                 .timed
                 .front()
@@ -222,8 +233,8 @@ impl Disturbance<'_> {
     fn draw_triggers(&mut self, seed: Seed, from: Duration) {
         let scenario = self.setup.scenario;
         if self.setup.may_aim() {
-            for fault in
-                Aim::new(seed, &scenario.faults.except).triggers(from, scenario.time.faults)
+            for fault in Aim::new(seed, &scenario.faults.except)
+                .triggers(from, scenario.time.faults.min(self.last))
             {
                 self.enqueue(fault, Origin::Drawn);
             }
@@ -270,6 +281,9 @@ impl Disturbance<'_> {
             self.strike(fault, Origin::Drawn, Some(source));
         }
         let now = self.now();
+        if branch.event.is_some() {
+            self.last = now + AFTER_BRANCH;
+        }
         self.draw_triggers(branch.seed, now);
     }
 

@@ -187,14 +187,13 @@ impl Traffic {
     /// are repeated for `time.converge` at most. At the end authentication is off again.
     pub async fn run(mut self, time: Times, heal: Heal) -> Recording {
         let shared = Arc::clone(&self.root.shared);
-        let least_end = runtime::now() + time.faults + time.healed;
         let observers = self.start();
         while !heal.has_happened() {
             runtime::sleep(Duration::from_millis(50)).await;
         }
         let healed = shared.now();
         shared.state().phase = Phase::Healed;
-        runtime::sleep(time.healed.max(least_end - runtime::now())).await;
+        runtime::sleep(time.healed).await;
         shared.state().phase = Phase::Ending;
         shared
             .until(ENDS_WITHIN, |state| state.tasks <= observers)

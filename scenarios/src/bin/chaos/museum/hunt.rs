@@ -127,8 +127,8 @@ fn warn(run: &RunReport) {
     eprintln!("{}: {}: {}", run.verdict, run.repeat, run.reason);
 }
 
-/// Looks for each bug that scenarios have to find, with the program `chaos`. Prints the row of a bug
-/// when its hunt ends. Returns whether all bugs were found.
+/// Looks for each bug that scenarios have to find, with the program `chaos`. Prints the row of a
+/// bug when its hunt ends. Returns whether all bugs were found.
 pub(super) fn find_all(args: &Museum, wanted: &Table, chaos: &Path) -> bool {
     let bugs = Vec::from_iter(wanted.0.iter().filter_map(|(name, bug)| {
         let scenarios = match bug.scenario()? {
