@@ -417,3 +417,17 @@ fn a_run_ends_after_its_timeout_without_any_response() {
     let outcomes: Vec<Outcome> = history.operations().iter().map(|one| one.outcome).collect();
     assert_eq!(outcomes, [Outcome::Unknown; 2]);
 }
+
+#[test]
+fn all_clients_get_their_share_of_a_light_load() {
+    let reads = generator::limit(500, generator::forever(Ask::new("read")));
+    let (history, _) = run(
+        1,
+        &mut generator::stagger(Duration::from_secs(1), reads),
+        false,
+    );
+    for thread in 0..5 {
+        let is_its = |one: &&Operation| matches!(one.process, Process::Client(number) if number % 5 == thread);
+        assert!((70..130).contains(&history.clients().filter(is_its).count()));
+    }
+}

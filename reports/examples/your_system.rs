@@ -1,4 +1,4 @@
-//! Tests an etcd v3 store on this machine: clients read and write a register while the process is
+//! Tests an etcd v3 store on this machine: clients add to a set and read it while the process is
 //! killed and started again, and a checker judges what they saw.
 //!
 //! `cargo run -p quorate-reports --example your_system -- 127.0.0.1:2379 etcd > report.html`
@@ -11,16 +11,10 @@ use std::error::Error;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use quorate_jepsen_style::check::{Checker, Composition, Report, Verdict};
-use quorate_jepsen_style::check::{linear::Linearizability, simple::stats::Stats};
-use quorate_jepsen_style::history::{Process, Value};
-use quorate_jepsen_style::model::register::Register;
-use quorate_jepsen_style::run::client::{Client, Response};
-use quorate_jepsen_style::run::generator::{Ask, Unique, any, forever, from_fn, mix};
-use quorate_jepsen_style::run::generator::{phases, stagger, time_limit};
-use quorate_jepsen_style::run::interpreter::Settings;
+use quorate_jepsen_style::check::{Report, Verdict};
+use quorate_jepsen_style::history::Value;
 use quorate_jepsen_style::run::nemesis::{Fault, Package, Processes, Target};
-use quorate_jepsen_style::run::threads::{Blocking, run};
+use quorate_jepsen_style::run::{client::Response, generator::Ask, plan::Plan, workload::set::set};
 use quorate_reports::{Exit, RunDocument, RunReport, page};
 
 /// A client: one request, and what its response means.
@@ -29,56 +23,34 @@ fn call(endpoint: &str, ask: &Ask) -> Response {
     let mut etcdctl = Command::new("etcdctl");
     etcdctl.args(["--command-timeout=2s", "--endpoints", endpoint]);
     match is_read {
-        true => etcdctl.args(["get", "x", "--print-value-only"]),
-        false => etcdctl.args(["put", "x", &value]),
+        true => etcdctl.args(["get", "--prefix", "set/", "--print-value-only"]),
+        false => etcdctl.args(["put", &format!("set/{value}"), &value]),
     };
     match etcdctl.output() {
-        Ok(output) if output.status.success() => {
+        Ok(output) if output.status.success() && is_read => {
             let text = String::from_utf8_lossy(&output.stdout);
-            Response::ok(text.trim().parse().map_or(Value::Nil, Value::Integer))
+            let element = |word: &str| word.parse().map_or_else(|_| word.into(), Value::Integer);
+            Response::ok(Value::list(text.split_whitespace().map(element)))
         }
+        Ok(output) if output.status.success() => Response::ok(Value::Nil),
         // A read changes nothing. A write may have taken effect before the store was killed.
         _ if is_read => Response::failed("no response"),
         _ => Response::unknown("no response"),
     }
 }
 
-/// Uses a store while it suffers `faults`. Returns the verdict and the page.
+/// Uses an empty store while it suffers `faults`. Returns the verdict and the page.
 pub(crate) fn test(
     endpoints: &[String],
     store: &Processes,
     faults: &Package,
 ) -> Result<(Report, String), Box<dyn Error>> {
-    // The workload reads, and writes values that never repeat.
-    let mut values = Unique::default();
-    let write = from_fn(move |_| Some(Ask::new("write").with(values.value())));
-    let read = || forever(Ask::new("read"));
-    let load = mix(vec![(1, Box::new(read())), (1, Box::new(write))]);
-    // At the end all faults are over, and clients see what is left.
-    let pause = Duration::from_millis(40);
-    let busy = any(vec![Box::new(stagger(pause, load)), faults.schedule()]);
-    let mut phases = phases(vec![
-        Box::new(time_limit(Duration::from_secs(12), busy)),
-        faults.heal(),
-        Box::new(time_limit(Duration::from_secs(3), stagger(pause, read()))),
-    ]);
-    let mut clients = |process| match process {
-        Process::Nemesis => store.nemesis(),
-        Process::Client(number) => {
-            let endpoint = endpoints[number as usize % endpoints.len()].clone();
-            let call = move |ask: &Ask| call(&endpoint, ask).from_node(endpoint.as_str());
-            Box::new(Blocking(call)) as Box<dyn Client>
-        }
-    };
-    let history = run(&Settings::of(4), &mut clients, &mut phases, &mut |_| ())?;
-    // The checkers, and the page. Without a single response the verdict is unknown.
-    let register = || Linearizability::of(Register::default());
-    let checkers = Composition::new().with("register", register());
-    let report = checkers.with("stats", Stats).check(&history);
+    // Clients add elements to a set and read it. No later write can hide a lost element.
+    let (plan, endpoints) = (Plan::new(set(), vec![faults.clone()]), endpoints.to_vec());
+    let (history, report) = plan.run(store, move |node, ask| call(&endpoints[node], ask))?;
     let document = RunDocument::new(RunReport::judged("my-store", &history, &report));
-    let document = document.judged(&history, &report);
-    let document = document.ordered(&history, &report, &register().linearize(&history)?);
-    Ok((report, page::run(&document)?))
+    let page = page::run(&document.judged(&history, &report))?;
+    Ok((report, page))
 }
 
 /// Runs the store that the command line names. The page goes to standard output.

@@ -14,6 +14,9 @@
 //! *Unknown* means that the checker could not decide: a bound was reached, an assumption does not
 //! hold, or the checker panicked. *Not-run* means that it did not look. Neither of the last two
 //! counts as a success.
+//!
+//! No checker skips an operation. One that it does not understand makes the history a
+//! [misfit](Report::misfit). A pass [counts](Report::counting) the operations that it has judged.
 
 pub mod compose;
 pub mod cycles;

@@ -110,6 +110,38 @@ impl Report {
         Self::new(Verdict::NotRun, reason)
     }
 
+    /// The history does not fit the model because of `reason`. That is bad input, and says nothing
+    /// about the system. The verdict is *unknown*.
+    pub fn misfit(reason: impl Into<String>) -> Self {
+        Self::unknown(reason).with("misfit", true)
+    }
+
+    /// Whether this is a [misfit](Self::misfit).
+    pub fn is_misfit(&self) -> bool {
+        self.details.get("misfit") == Some(&true.into())
+    }
+
+    /// Lets a pass say how many of `operations` it has judged. If none has succeeded, the pass
+    /// becomes *unknown*.
+    #[must_use]
+    pub fn counting<'a>(mut self, operations: impl Iterator<Item = &'a Operation>) -> Self {
+        if self.verdict != Verdict::Pass {
+            return self;
+        }
+        let (judged, all) = operations.fold((0, 0), |(judged, all), one| {
+            (judged + u64::from(one.is_ok()), all + 1_u64)
+        });
+        if judged == 0 {
+            return Self::unknown("no operation has succeeded, so nothing was judged");
+        }
+        let separator = if self.reason.is_empty() { "" } else { "; " };
+        self.reason = format!(
+            "{judged} of {all} operations succeeded and were judged{separator}{}",
+            self.reason
+        );
+        self.with("judged", judged)
+    }
+
     /// Adds a measurement.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Into<serde_json::Value>) -> Self {
@@ -149,11 +181,9 @@ impl Report {
     /// node that received it is the place.
     #[must_use]
     pub fn blaming(mut self, operation: &Operation) -> Self {
-        let node = operation.details.as_ref().map(|details| &details.node);
-        self.origin.node = node.and_then(|node| node.as_text()).map(str::to_owned);
+        self.origin.node = operation.node();
         self.origin.invocation = Some(operation.invoked.order);
-        let ended = operation.ended.unwrap_or(operation.invoked);
-        self.at(Duration::from_nanos(ended.nanoseconds))
+        self.at(Duration::from_nanos(operation.end().nanoseconds))
     }
 
     /// Combines the reports of `parts`.
@@ -161,15 +191,15 @@ impl Report {
         let verdict = parts
             .values()
             .fold(Verdict::NotRun, |verdict, part| verdict.and(part.verdict));
-        let blamed: Vec<&str> = parts
+        let blamed: Vec<String> = parts
             .iter()
             .filter(|(_, part)| part.verdict == verdict)
-            .map(|(name, _)| name.as_str())
+            .map(|(name, part)| format!("{name}: {}", part.reason))
             .collect();
         let reason = match verdict {
             Verdict::Pass => String::new(),
             Verdict::NotRun => "nothing was checked".to_owned(),
-            Verdict::Unknown | Verdict::Fail => format!("{verdict}: {}", blamed.join(", ")),
+            Verdict::Unknown | Verdict::Fail => blamed.join("; "),
         };
         Self {
             parts,

@@ -7,6 +7,8 @@
 //! | [`op`] | [`Operation`], [`Process`], [`Outcome`], [`Moment`] |
 //! | [`event`] | [`Event`], one line of a log: an invocation or a completion |
 //! | [`pair`] | [`Pairing`], which combines events to operations |
+//! | [`shape`] | [`Shape`], what an argument or a response has to look like |
+//! | [`faults`] | the faults of a history, each with its end |
 //! | [`read`] | readers of JSON Lines, EDN and logs, with errors by line and column |
 //! | [`write`](mod@write) | the writer of JSON Lines |
 //!
@@ -15,9 +17,11 @@
 //! Clock readings serve latencies and reports.
 
 pub mod event;
+pub mod faults;
 pub mod op;
 pub mod pair;
 pub mod read;
+pub mod shape;
 pub mod text;
 pub mod value;
 pub mod write;
@@ -27,6 +31,7 @@ use std::collections::BTreeMap;
 pub use event::{Event, EventKind};
 pub use op::{Details, Moment, Operation, Outcome, Process};
 pub use pair::{PairError, Pairing};
+pub use shape::Shape;
 pub use text::{Name, Text};
 pub use value::Value;
 

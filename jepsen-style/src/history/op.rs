@@ -104,6 +104,20 @@ impl Operation {
         }
     }
 
+    /// The moment of the last event of the operation.
+    pub fn end(&self) -> Moment {
+        self.ended.unwrap_or(self.invoked)
+    }
+
+    /// The name of the node that received the operation, if it was recorded.
+    pub fn node(&self) -> Option<String> {
+        let node = &self.details.as_ref()?.node;
+        (!node.is_nil()).then(|| {
+            node.as_text()
+                .map_or_else(|| node.to_string(), str::to_owned)
+        })
+    }
+
     /// Whether the operation certainly took effect.
     pub fn is_ok(&self) -> bool {
         self.outcome == Outcome::Ok

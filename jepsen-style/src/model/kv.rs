@@ -31,6 +31,7 @@ impl Model for KeyValue {
     }
 
     fn call(&self, operation: &Operation) -> Result<Option<Call>, String> {
+        super::check_shapes(operation)?;
         match operation.function.as_str() {
             "get" | "read" if !operation.is_ok() => Ok(None),
             "get" | "read" => Ok(Some(Call::Get(text(&operation.output)?))),
@@ -52,6 +53,10 @@ impl Model for KeyValue {
 
     fn object<'a>(&self, operation: &'a Operation) -> Option<&'a Value> {
         Some(&operation.key)
+    }
+
+    fn can_be_wrong(&self, call: &Call) -> bool {
+        matches!(call, Call::Get(_))
     }
 
     fn is_read_only(&self, call: &Call) -> bool {

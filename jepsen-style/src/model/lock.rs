@@ -63,6 +63,7 @@ impl Model for Lock {
     }
 
     fn call(&self, operation: &Operation) -> Result<Option<Call>, String> {
+        super::check_shapes(operation)?;
         let process = operation.process;
         Ok(Some(match operation.function.as_str() {
             // Locks without fencing return no token.

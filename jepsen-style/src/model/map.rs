@@ -35,6 +35,7 @@ impl Model for MultiKeyMap {
     }
 
     fn call(&self, operation: &Operation) -> Result<Option<Call>, String> {
+        super::check_shapes(operation)?;
         let answered = operation.is_ok();
         let steps = match operation.function.as_str() {
             "txn" => {
@@ -62,7 +63,7 @@ impl Model for MultiKeyMap {
                 ));
             }
         };
-        Ok((!steps.is_empty()).then_some(steps))
+        Ok((answered || !steps.is_empty()).then_some(steps))
     }
 
     fn step(&self, state: &Self::State, call: &Call) -> Option<Self::State> {
@@ -77,6 +78,10 @@ impl Model for MultiKeyMap {
             }
         }
         Some(after)
+    }
+
+    fn can_be_wrong(&self, call: &Call) -> bool {
+        call.iter().any(|step| matches!(step, Step::Read(..)))
     }
 
     fn is_read_only(&self, call: &Call) -> bool {

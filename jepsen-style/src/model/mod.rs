@@ -46,7 +46,7 @@ pub mod register;
 
 use std::hash::Hash;
 
-use crate::history::{Operation, Value};
+use crate::history::{Operation, Shape, Value};
 
 /// A sequential specification.
 ///
@@ -61,12 +61,12 @@ pub trait Model: Send + Sync {
     /// The initial state.
     fn init(&self) -> Self::State;
 
-    /// Converts a recorded operation. Failed operations are never converted, because they did not
-    /// happen.
+    /// Converts a recorded operation. A failed operation did not happen. It is converted as one of
+    /// unknown outcome, only to see whether the model understands it.
     ///
-    /// `Ok(None)` means that the operation says nothing about the system, for example a read
-    /// without a response. An error means that the history does not fit the model, and the verdict
-    /// is *unknown*.
+    /// `Ok(None)` means that an operation without a response says nothing, for example a read. An
+    /// error, or `None` for an operation that has succeeded, makes the history a
+    /// [misfit](crate::check::Report::misfit).
     fn call(&self, operation: &Operation) -> Result<Option<Self::Call>, String>;
 
     /// Returns the state after `call`, or `None` if the recorded response is wrong in `state`. A
@@ -78,6 +78,13 @@ pub trait Model: Send + Sync {
     fn object<'a>(&self, operation: &'a Operation) -> Option<&'a Value> {
         let _ = operation;
         None
+    }
+
+    /// Whether the response of `call` is wrong in some state. A history without such a response
+    /// proves nothing, and its verdict is *unknown*.
+    fn can_be_wrong(&self, call: &Self::Call) -> bool {
+        let _ = call;
+        true
     }
 
     /// Whether `call` never changes the state. The search places such a call as soon as its
@@ -132,6 +139,20 @@ pub trait Model: Send + Sync {
     fn describe_for(&self, state: &Self::State, call: &Self::Call) -> String {
         let _ = call;
         self.describe(state)
+    }
+}
+
+/// Checks the shapes of the functions that several models have.
+fn check_shapes(operation: &Operation) -> Result<(), String> {
+    match operation.function.as_str() {
+        "read" | "get" => Shape::Nothing.argument(operation),
+        "acquire" if operation.output.as_integer().is_some() => Ok(()),
+        "write" | "put" | "append" | "acquire" | "release" => {
+            Shape::Confirmation.response(operation)
+        }
+        "cas" | "use" => Shape::Decision.response(operation),
+        "txn" => Shape::Steps.response(operation),
+        _ => Ok(()),
     }
 }
 

@@ -1,7 +1,6 @@
 //! A register holds one value: `read` (response: the value), `write` (argument: the value), `cas`
 //! (argument: `[expected new]`). A `cas` that is answered `false` did not find the expected value.
-//! Any other response means that it did.
-//!
+//! The response `true`, nil or the argument means that it did.
 //!
 //! If all written values differ, a read tells which write it saw, and sorting decides the history
 //! ([`Model::decide`]). The algorithm is that of Gibbons and Korach (*Testing Shared Memories*,
@@ -71,6 +70,7 @@ impl Model for CasRegister {
     }
 
     fn call(&self, operation: &Operation) -> Result<Option<Call>, String> {
+        super::check_shapes(operation)?;
         match operation.function.as_str() {
             "read" | "get" => Ok(operation
                 .is_ok()
@@ -112,6 +112,10 @@ impl Model for CasRegister {
 
     fn object<'a>(&self, operation: &'a Operation) -> Option<&'a Value> {
         Some(&operation.key)
+    }
+
+    fn can_be_wrong(&self, call: &Call) -> bool {
+        !matches!(call, Call::Write(_))
     }
 
     fn is_read_only(&self, call: &Call) -> bool {
@@ -158,6 +162,10 @@ impl Model for Register {
 
     fn object<'a>(&self, operation: &'a Operation) -> Option<&'a Value> {
         self.0.object(operation)
+    }
+
+    fn can_be_wrong(&self, call: &Call) -> bool {
+        !matches!(call, Call::Write(_))
     }
 
     fn is_read_only(&self, call: &Call) -> bool {

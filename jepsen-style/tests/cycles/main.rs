@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `generate` | histories of simulated stores; the benchmark `cycles` uses them too |
 //! | `stores` | the verdicts on each of these stores |
+//! | `levels` | every level against a search over all orders of versions |
 //! | `reference` | a slow reference, written from the definitions |
 
 #![allow(
@@ -12,5 +13,6 @@
 )]
 
 mod generate;
+mod levels;
 mod reference;
 mod stores;

@@ -402,10 +402,16 @@ fn register_pair(history: &History, first: usize, second: usize) -> Pair {
                     .any(|other| history.before_in_time(*one, *other))
             })
     };
-    for (key, value) in external(history, second) {
-        if source(history, second, key, value) == Some(first) {
+    let steps = &history.transactions[second].steps;
+    for (place, step) in steps.iter().enumerate() {
+        if let Micro::Read(key, list) = step
+            && history.outcome(second) == Outcome::Ok
+            && source(history, second, *key, list.first().copied()) == Some(first)
+        {
             pair.read = true;
-            pair.write |= writes(second, key);
+            pair.write |= steps[place..]
+                .iter()
+                .any(|later| matches!(later, Micro::Write(at, _) if at == key));
         }
     }
     for (key, value) in external(history, first) {
@@ -453,7 +459,10 @@ fn is_true(history: &History, first: usize, reason: Reason, second: usize) -> bo
     };
     // Whether a transaction read the version that a value belongs to.
     let read_version = |id: usize, key: KeyId, value: Option<ValueId>| {
-        let mut reads = external(history, id).into_iter();
+        let mut reads = history
+            .reads(id)
+            .into_iter()
+            .map(|(at, list)| (at, list.first().copied()));
         let writer = |value: Option<ValueId>| value.map(|value| history.writer(key.0, value));
         reads.any(|(at, other)| at == key.0 && writer(other) == writer(value))
     };
@@ -791,7 +800,7 @@ fn changed_history(seed: u64, workload: Workload, changes: usize) -> History {
 type Keeps<'a> = &'a dyn Fn(usize, usize) -> bool;
 
 /// Number of histories. `QUORATE_TWIN_CASES` sets it.
-fn cases() -> u32 {
+pub(crate) fn cases() -> u32 {
     let wanted = std::env::var("QUORATE_TWIN_CASES").ok();
     wanted.and_then(|cases| cases.parse().ok()).unwrap_or(3_000)
 }

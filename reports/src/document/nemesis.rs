@@ -1,67 +1,20 @@
 //! Faults that the nemesis of a history tells about.
-//!
-//! The end of a fault is an operation of its own, with another name: `kill` ends with `start`, and
-//! `start-partition` with `stop-partition`. Jepsen's oldest tests have only `start` and `stop`.
 
-use quorate_jepsen_style::history::{History, Operation, Outcome, Value};
+use quorate_jepsen_style::history::{History, Operation, Value};
 
 use super::lanes::Fault;
 use super::operations::{Window, clip};
 use super::words::plain;
 
-/// Faults, each with the operation that ends it.
-const ENDS: [(&str, &str); 10] = [
-    ("kill", "start"),
-    ("pause", "resume"),
-    ("partition", "heal-network"),
-    ("flaky", "heal-network"),
-    ("skew-clock", "reset-clock"),
-    ("slow-disk", "heal-disk"),
-    ("fail-disk", "heal-disk"),
-    ("fill-disk", "heal-disk"),
-    ("corrupt-disk", "heal-disk"),
-    ("start", "stop"),
-];
-
-/// The name of the operation that ends a fault; nothing for a fault that is a moment.
-fn end_of(function: &str) -> Option<String> {
-    if let Some(what) = function.strip_prefix("start-") {
-        return Some(format!("stop-{what}"));
-    }
-    let known = ENDS.iter().find(|(begin, _)| *begin == function);
-    known.map(|(_, end)| (*end).to_owned())
-}
-
 /// The faults of a history by the time of their beginning. `None` if it has no nemesis.
 pub(super) fn faults(history: &History, window: &Window) -> Option<Vec<Fault>> {
     history.nemesis().next()?;
-    let mut faults: Vec<Fault> = Vec::new();
-    // Faults that have not ended: their places, with the names of their ends.
-    let mut open: Vec<(usize, String)> = Vec::new();
-    let struck = history
-        .nemesis()
-        .filter(|one| one.outcome != Outcome::Failed);
-    for operation in struck {
-        let function = operation.function.as_str();
-        let from = window.time(operation.invoked);
-        let to = operation.ended.map_or(from, |ended| window.time(ended));
-        let ended = open.extract_if(.., |(_, end)| end == function);
-        let ended: Vec<usize> = ended.map(|(place, _)| place).collect();
-        for place in &ended {
-            faults[*place].to = Some(to);
-        }
-        if !ended.is_empty() {
-            continue;
-        }
-        let end = end_of(function);
-        faults.push(Fault {
-            from,
-            to: if end.is_some() { None } else { Some(to) },
-            what: clip(told(operation)),
-        });
-        open.extend(end.map(|end| (faults.len() - 1, end)));
-    }
-    Some(faults)
+    let faults = history.faults().into_iter().map(|(fault, ended)| Fault {
+        from: window.time(fault.invoked),
+        to: ended.map(|moment| window.time(moment)),
+        what: clip(told(fault)),
+    });
+    Some(faults.collect())
 }
 
 /// The fault with what the nemesis chose, which is in its response.

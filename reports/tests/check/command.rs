@@ -199,7 +199,7 @@ fn independent_values_must_be_pairs() {
     let option = ["--independent"];
     // The read has no pair as its argument.
     let (code, line) = check("register", &option, &log);
-    assert_eq!(code, 2, "{line}");
+    assert_eq!(code, 65, "{line}");
     let reason = line["reason"].as_str().expect("a text");
     assert!(reason.contains("is not a pair [key value]"), "{reason}");
 }

@@ -158,8 +158,7 @@ fn examples(section: &str) -> Vec<&str> {
 }
 
 /// The names come from `--help`, so a name without an example is found.
-#[test]
-fn every_name_has_examples_with_the_stated_verdicts() {
+fn names() -> Vec<String> {
     let help = check(&["--help"], Path::new("--help"));
     let help = String::from_utf8(help.stdout).unwrap();
     let help: Vec<&str> = help.split_whitespace().collect();
@@ -168,7 +167,12 @@ fn every_name_has_examples_with_the_stated_verdicts() {
     let names = names.split_once(" (list-append and").unwrap().0;
     let names: Vec<&str> = names.split(", ").collect();
     assert!(names.len() >= 18, "{names:?}");
-    for name in names {
+    names.into_iter().map(str::to_owned).collect()
+}
+
+#[test]
+fn every_name_has_examples_with_the_stated_verdicts() {
+    for name in &names() {
         let output = check(&["--example"], Path::new(name));
         assert_eq!(output.status.code(), Some(0), "{name} has no example");
         let section = String::from_utf8(output.stdout).unwrap();
@@ -192,4 +196,127 @@ fn every_name_has_examples_with_the_stated_verdicts() {
         check(&["--example"], Path::new("hope")).status.code(),
         Some(64)
     );
+}
+
+/// These checkers judge any operations.
+const GENERAL: [&str; 3] = ["single-threaded", "stats", "unhandled-errors"];
+
+/// Each model or checker of its own operations, with the example that passes.
+fn passing() -> Vec<(String, String)> {
+    let names = names()
+        .into_iter()
+        .filter(|name| !GENERAL.contains(&name.as_str()));
+    let example =
+        |name: &str| examples(quorate_jepsen_style::check::example(name).unwrap())[0].to_owned();
+    names.map(|name| (name.clone(), example(&name))).collect()
+}
+
+/// The exit status and the output for a history.
+fn judged(test: &str, model: &str, history: &str) -> (i32, String) {
+    let output = check(&["--model", model], &scratch(test, history));
+    (
+        output.status.code().unwrap(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
+#[test]
+fn the_example_of_another_model_is_bad_input() {
+    // The examples that have only operations of another model, with these models.
+    let shared = [
+        ("register", "cas-register kv map"),
+        ("lock", "expiring-lock"),
+        ("expiring-lock", "lock"),
+        ("map", "rw-register"),
+        ("long-fork", "map rw-register"),
+        ("rw-register", "map long-fork"),
+    ];
+    let all = passing();
+    for (model, _) in &all {
+        for (owner, history) in &all {
+            let fits = model == owner
+                || shared
+                    .iter()
+                    .any(|(one, models)| one == owner && models.split(' ').any(|it| it == model));
+            let (status, said) = judged("crossed.jsonl", model, history);
+            assert_eq!(status != 65, fits, "{model} on {owner}: {said}");
+            assert_eq!(
+                status == 0,
+                said.contains("were judged"),
+                "{model} on {owner}: {said}"
+            );
+        }
+    }
+}
+
+#[test]
+fn no_model_passes_what_it_has_not_judged() {
+    for (model, history) in passing() {
+        let judged = |history: &str| judged("unjudged.jsonl", &model, history);
+        for outcome in ["ok", "fail", "info"] {
+            let event = |kind| format!("{{\"process\":77,\"type\":\"{kind}\",\"f\":\"dance\"}}\n");
+            let (status, said) = judged(&format!("{history}{}{}", event("invoke"), event(outcome)));
+            assert!(status == 65 && said.contains("dance"), "{model}: {said}");
+            let ended = format!(r#""type": "{outcome}", "error": "Unavailable: down""#);
+            let (status, said) = judged(&history.replace(r#""type": "ok""#, &ended));
+            assert_eq!(
+                status,
+                if outcome == "ok" { 0 } else { 2 },
+                "{model}: {said}"
+            );
+        }
+        // Any value is an id, and the conditions of a recording have no response.
+        let is_judged = |line: &&str| {
+            line.contains(r#""ok""#) && !line.contains("generate") && !line.contains("conditions")
+        };
+        for line in history.lines().filter(is_judged) {
+            let mut event: serde_json::Value = serde_json::from_str(line).unwrap();
+            event["value"] = serde_json::json!([["w", "other", 77]]);
+            let (status, said) = judged(&history.replacen(line, &event.to_string(), 1));
+            assert!([1, 65].contains(&status), "{model}: {line}: {said}");
+        }
+    }
+}
+
+#[test]
+fn a_run_passes_only_if_faults_struck_and_each_node_served_after_them() {
+    // `f@node` is an operation of a client, and `f:node` one of the nemesis. It fails with `!`.
+    for (steps, expected) in [
+        ("read@n1 kill:n1 start:n1 read@n1 start:n1", "pass"),
+        (
+            "read@n1 !kill:n1 start:n1 read@n1",
+            "kill never took effect",
+        ),
+        ("start:n1 read@n1", "has injected no fault"),
+        ("kill:n1 read@n1 start:n1 read@n1", "a kill had no effect"),
+        ("read@n1 kill:n1 !start:n1", "kill was never healed"),
+        (
+            "read@n1 kill:n1 start:n1",
+            "no operation has succeeded after",
+        ),
+        (
+            "add@n1 kill:n1 start:n1 read@n1 !add@n1",
+            "no add has succeeded after",
+        ),
+        (
+            "read@n2 kill:n1 start:n1 read@n1 !read@n2",
+            "n2 has served nothing",
+        ),
+        ("kill:n1 kill:n2 start:n1 read@n1", "n2 was never asked"),
+    ] {
+        let events = steps.split(' ').flat_map(|step| {
+            let (function, node) = step.trim_start_matches('!').split_once(['@', ':']).unwrap();
+            let who = match step.contains('@') {
+                true => format!("0 :node {node:?}"),
+                false => format!(":nemesis :value [{node:?}]"),
+            };
+            ["invoke", if step.starts_with('!') { "fail" } else { "ok" }]
+                .map(|kind| format!("{{:type :{kind} :f :{function} :process {who}}}\n"))
+        });
+        let (status, said) = judged("rules.edn", "stats", &String::from_iter(events));
+        assert!(
+            said.contains(expected) && (status == 0) == (expected == "pass"),
+            "{steps}: {said}"
+        );
+    }
 }

@@ -6,6 +6,7 @@
 //!
 //! | file | noun |
 //! |---|---|
+//! | [`canaries`] | stores and tests that must not pass |
 //! | [`cluster`] | three nodes whose links can be cut |
 
 #![allow(
@@ -15,6 +16,7 @@
     reason = "a test on real files and processes, which may end where it finds what cannot be"
 )]
 
+mod canaries;
 mod cluster;
 #[allow(
     dead_code,
@@ -36,6 +38,7 @@ use quorate_jepsen_style::run::nemesis::{Fault, Package, Processes, Shape, Targe
 use quorate_reports::{RunDocument, page};
 
 fn main() -> ExitCode {
+    canaries::serve_if_asked();
     let arguments = Arguments::from_args();
     let beside = std::env::current_exe().ok();
     let beside = beside.and_then(|path| Some(path.parent()?.parent()?.join("quorate")));
@@ -50,7 +53,7 @@ fn main() -> ExitCode {
         let run = move || run(&program.expect("an ignored test was forced to run"));
         Trial::test(name, run).with_ignored_flag(!can_run)
     };
-    let trials = vec![
+    let mut trials = vec![
         Trial::test("page_shows_the_code_that_runs", documented),
         of(
             "quorate_keeps_what_it_acknowledged",
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
             |program| partitioned(&Cluster::of_etcd(program)?),
         ),
     ];
+    trials.extend(canaries::trials());
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
@@ -184,6 +188,6 @@ fn passes(
         faults.iter().any(|fault| fault.what.starts_with(shown)),
         "{faults:?}"
     );
-    assert!(!document.order.unwrap().sequence.is_empty());
+    assert!(report.parts["set"].details["stable"].as_u64() > Some(20));
     Ok(())
 }

@@ -71,8 +71,8 @@ pub enum Anomaly {
     LostUpdate,
     /// A cycle of dependencies.
     Cycle(CycleKind, Layer),
-    /// No order of the transactions explains every read, although no cycle is known.
-    NoOrder(Layer),
+    /// Every order of versions closes a cycle of this kind or a worse one, but no cycle is known.
+    NoOrder(CycleKind, Layer),
 }
 
 impl Anomaly {
@@ -94,7 +94,7 @@ impl Anomaly {
             }
             Self::Cycle(CycleKind::GNonadjacent, _) => "no snapshots explain what was read",
             Self::Cycle(CycleKind::G2Item, _) => "transactions missed the writes of each other",
-            Self::NoOrder(_) => "no order of the transactions explains every read",
+            Self::NoOrder(..) => "no order of the transactions explains every read",
         }
     }
 }
@@ -114,7 +114,7 @@ impl fmt::Display for Anomaly {
             Self::Cycle(CycleKind::GSingle, layer) => ("G-single", *layer),
             Self::Cycle(CycleKind::GNonadjacent, layer) => ("G-nonadjacent", *layer),
             Self::Cycle(CycleKind::G2Item, layer) => ("G2-item", *layer),
-            Self::NoOrder(layer) => ("no-order", *layer),
+            Self::NoOrder(_, layer) => ("no-order", *layer),
         };
         formatter.write_str(name)?;
         formatter.write_str(match layer {
@@ -197,11 +197,8 @@ impl IsolationLevel {
             Anomaly::GarbageRead | Anomaly::DuplicateElements | Anomaly::IncompatibleOrder => true,
             Anomaly::G1a | Anomaly::G1b => self.mildest_cycle() >= CycleKind::G1c,
             Anomaly::Internal | Anomaly::LostUpdate => self.mildest_cycle() >= CycleKind::GSingle,
-            Anomaly::Cycle(kind, layer) => {
+            Anomaly::Cycle(kind, layer) | Anomaly::NoOrder(kind, layer) => {
                 kind <= self.mildest_cycle() && layer <= self.last_layer()
-            }
-            Anomaly::NoOrder(layer) => {
-                self.mildest_cycle() == CycleKind::G2Item && layer <= self.last_layer()
             }
         }
     }

@@ -4,8 +4,9 @@ use super::anomaly::IsolationLevel;
 use super::convert::{Converted, Dialect};
 use super::evidence::Findings;
 use super::explain::{Names, in_words, occurrence};
-use super::{list_append, rw_register, whole_order};
+use super::{MicroKind, list_append, rw_register, whole_order};
 use crate::check::{Checker, Report, Verdict};
+use crate::deadline;
 use crate::history::History;
 
 /// Judges transactions that append to lists and read them.
@@ -37,20 +38,29 @@ impl Checker for RwRegister {
 fn check(history: &History, dialect: Dialect, level: IsolationLevel) -> Report {
     let converted = match Converted::new(history, dialect) {
         Ok(converted) => converted,
-        Err(error) => return Report::unknown(error.to_string()),
+        Err(error) => return Report::misfit(error.to_string()),
     };
     let findings = match dialect {
-        Dialect::ListAppend => list_append(&converted.transactions),
+        Dialect::ListAppend => list_append(&converted.transactions).and_then(|findings| {
+            findings.with_certain_g0(|| list_append(&converted.transactions.with_unknown_aborted()))
+        }),
         Dialect::Register => rw_register(&converted.transactions),
     };
-    match findings {
-        Ok(mut findings) => {
-            if dialect == Dialect::Register {
-                whole_order::search(&converted.transactions, &mut findings);
-            }
-            report(&findings, level, &converted)
-        }
-        Err(error) => Report::unknown(error.in_words(&converted)),
+    let mut findings = match findings {
+        Ok(findings) => findings,
+        Err(error) => return Report::misfit(error.in_words(&converted)),
+    };
+    let search = || whole_order::search(&converted.transactions, dialect, &mut findings);
+    let searched = deadline::within(deadline::current(), search);
+    let mut steps = converted.transactions.all_operations().iter();
+    let has_read =
+        steps.any(|step| matches!(step.kind, MicroKind::ReadList | MicroKind::ReadValue));
+    let report = report(&findings, level, &converted);
+    match searched {
+        _ if report.verdict == Verdict::Fail => report,
+        Err(passed) => Report::unknown(passed.to_string()),
+        Ok(()) if !has_read => Report::unknown("no transaction with a read has committed"),
+        Ok(()) => report.counting(history.clients()),
     }
 }
 
@@ -69,6 +79,11 @@ pub fn report(findings: &Findings, level: IsolationLevel, names: &dyn Names) -> 
             let transactions = occurrence(&found.examples[0], names);
             let report = Report::fail(reason).with_evidence(words);
             report.with("transactions", transactions)
+        }
+        (Verdict::Pass, _) if findings.open.contains(&level) => {
+            let note =
+                "no anomaly was found, but the search has left the order of some versions open";
+            Report::new(Verdict::Pass, note)
         }
         (Verdict::Pass, _) => Report::pass(),
         _ => Report::unknown(format!(
@@ -90,7 +105,14 @@ pub fn report(findings: &Findings, level: IsolationLevel, names: &dyn Names) -> 
         .iter()
         .map(|(anomaly, found)| (anomaly.to_string(), found.count.into()))
         .collect();
-    report.with("levels", levels).with("anomalies", anomalies)
+    let open = findings
+        .open
+        .iter()
+        .filter(|level| findings.verdict(**level) == Verdict::Pass);
+    report
+        .with("open", Vec::from_iter(open.map(|level| level.name())))
+        .with("levels", levels)
+        .with("anomalies", anomalies)
 }
 
 #[cfg(test)]
@@ -182,7 +204,7 @@ mod tests {
         );
         assert_eq!(
             report.evidence[0],
-            "no-order: no order of the transactions explains every read of these 4"
+            "no-order: no order of the transactions explains every read of these 6"
         );
     }
 

@@ -12,7 +12,7 @@ use super::transactions::{
     KeyId, NEVER, NIL, Span, TransactionId, Transactions, ValueId, index_u32,
 };
 use crate::deadline;
-use crate::history::{History, Operation, Outcome, Process, Value};
+use crate::history::{History, Operation, Outcome, Process, Shape, Value};
 
 /// The kind of micro-operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,9 @@ pub enum ConvertError {
         /// The operation.
         operation: String,
     },
+    /// A completion has other micro-operations than its invocation.
+    #[error("{0}")]
+    OtherSteps(String),
     /// A micro-operation is not valid.
     #[error("operation {place} has an invalid micro-operation: {micro}")]
     NotUnderstood {
@@ -54,19 +57,27 @@ pub struct Converted<'a> {
     history: &'a [Operation],
     /// The place of each transaction in the history.
     places: Vec<u32>,
-    keys: Interner<'a>,
-    values: Interner<'a>,
+    /// Each key with the object of its transaction. Objects are independent.
+    keys: Interner<(&'a Value, &'a Value)>,
+    values: Interner<&'a Value>,
 }
 
 /// Numbers for the values of a history.
-#[derive(Debug, Default)]
-struct Interner<'a> {
-    numbers: FxHashMap<&'a Value, u32>,
-    values: Vec<&'a Value>,
+#[derive(Debug)]
+struct Interner<T> {
+    numbers: FxHashMap<T, u32>,
+    values: Vec<T>,
 }
 
-impl<'a> Interner<'a> {
-    fn number(&mut self, value: &'a Value) -> u32 {
+impl<T: Copy + Eq + std::hash::Hash> Interner<T> {
+    fn new() -> Self {
+        Self {
+            numbers: FxHashMap::default(),
+            values: Vec::new(),
+        }
+    }
+
+    fn number(&mut self, value: T) -> u32 {
         *self.numbers.entry(value).or_insert_with(|| {
             self.values.push(value);
             index_u32(self.values.len() - 1)
@@ -84,8 +95,8 @@ impl<'a> Converted<'a> {
             transactions: Transactions::with_capacity(history.len(), history.len() * 2, 0),
             history: history.operations(),
             places: Vec::with_capacity(history.len()),
-            keys: Interner::default(),
-            values: Interner::default(),
+            keys: Interner::new(),
+            values: Interner::new(),
         };
         let mut list = Vec::new();
         for (place, operation) in history.operations().iter().enumerate() {
@@ -124,12 +135,16 @@ impl<'a> Converted<'a> {
                 return Err(ConvertError::NotATransaction { place, operation });
             }
         };
+        Shape::Steps
+            .response(operation)
+            .map_err(|why| ConvertError::OtherSteps(format!("{operation}: {why}")))?;
         for micro in micros {
-            self.micro(micro, dialect, operation.outcome, list)
-                .ok_or_else(|| ConvertError::NotUnderstood {
+            self.micro(micro, dialect, operation, list).ok_or_else(|| {
+                ConvertError::NotUnderstood {
                     place,
                     micro: micro.to_string(),
-                })?;
+                }
+            })?;
         }
         Ok(())
     }
@@ -139,24 +154,25 @@ impl<'a> Converted<'a> {
         &mut self,
         micro: &'a Value,
         dialect: Dialect,
-        outcome: Outcome,
+        operation: &'a Operation,
         list: &mut Vec<ValueId>,
     ) -> Option<()> {
         let [function, key, value] = micro.as_list()? else {
             return None;
         };
-        let key = KeyId(self.keys.number(key));
+        let key = KeyId(self.keys.number((&operation.key, key)));
         match (dialect, function.as_text()?) {
             (Dialect::ListAppend, "append") => {
                 let value = self.value(value);
                 self.transactions.append(key, value);
             }
-            (Dialect::Register, "w" | "write") => {
+            // A read could not tell a written nil from the initial state.
+            (Dialect::Register, "w" | "write") if !value.is_nil() => {
                 let value = self.value(value);
                 self.transactions.write(key, value);
             }
             // Without a commit the result of a read is not known.
-            (_, "r" | "read") if outcome != Outcome::Ok => {}
+            (_, "r" | "read") if !operation.is_ok() => {}
             (Dialect::ListAppend, "r" | "read") => {
                 list.clear();
                 if !value.is_nil() {
@@ -195,7 +211,7 @@ impl Names for Converted<'_> {
     }
 
     fn key(&self, key: KeyId) -> String {
-        self.keys.values[key.index()].to_string()
+        self.keys.values[key.index()].1.to_string()
     }
 
     fn value(&self, value: ValueId) -> String {

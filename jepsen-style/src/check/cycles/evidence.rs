@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::anomaly::{Anomaly, IsolationLevel};
+use super::anomaly::{Anomaly, CycleKind, IsolationLevel, Layer};
 use super::transactions::{KeyId, TransactionId, ValueId};
 use crate::check::Verdict;
 
@@ -181,6 +181,8 @@ pub struct Findings {
     anomalies: BTreeMap<Anomaly, Found>,
     /// Whether a G-single may exist besides the G-nonadjacent that was found.
     pub(super) undecided: bool,
+    /// The levels for which the search has found no order of versions.
+    pub(super) open: Vec<IsolationLevel>,
 }
 
 impl Findings {
@@ -200,6 +202,24 @@ impl Findings {
             return Verdict::Unknown;
         }
         Verdict::Pass
+    }
+
+    /// Keeps a G0 only if the findings without unknown outcomes have one too. A read proves a commit
+    /// only where G1 is forbidden, so any other cycle of writes is a G1c.
+    pub(super) fn with_certain_g0<E>(
+        mut self,
+        certain: impl FnOnce() -> Result<Self, E>,
+    ) -> Result<Self, E> {
+        let [g0, g1c] =
+            [CycleKind::G0, CycleKind::G1c].map(|kind| Anomaly::Cycle(kind, Layer::Value));
+        if let Some(found) = self.anomalies.remove(&g0) {
+            let (anomaly, found) = certain()?
+                .anomalies
+                .remove_entry(&g0)
+                .unwrap_or((g1c, found));
+            self.anomalies.entry(anomaly).or_insert(found);
+        }
+        Ok(self)
     }
 
     pub(super) fn add(&mut self, anomaly: Anomaly, evidence: Evidence) {
@@ -225,7 +245,6 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
-    use super::super::anomaly::{CycleKind, Layer};
     use super::*;
 
     #[test]

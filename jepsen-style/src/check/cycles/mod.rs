@@ -28,7 +28,7 @@
 //! | [`anomaly`] | [`Anomaly`], [`IsolationLevel`], and which forbids which |
 //! | [`evidence`], [`explain`] | [`Findings`], and texts for them |
 //! | [`convert`], [`checker`] | from a [`History`](crate::history::History) and to a [`Report`](crate::check::Report) |
-//! | `whole_order` | a search for an order, where registers leave the question open |
+//! | `whole_order`, `polygraph`, `closure` | a search for an order of versions, where reads leave it open |
 //!
 //! A correct history costs one pass over the operations by key, the graph, and one pass over the
 //! graph. Memory is in proportion to the history. There are no predicate reads, so G2 means
@@ -38,6 +38,7 @@ pub mod anomaly;
 mod append;
 mod append_order;
 pub mod checker;
+mod closure;
 mod component;
 pub mod convert;
 pub mod evidence;
@@ -47,6 +48,7 @@ mod graph;
 mod keys;
 mod order;
 mod past;
+mod polygraph;
 mod register;
 mod register_order;
 mod scc;
@@ -74,7 +76,7 @@ use crate::deadline;
 /// Most edges that all searches for shortest cycles may visit, about a second of work.
 const SEARCH_EDGES: u64 = 100_000_000;
 
-/// Finds every anomaly in transactions that append to lists and read them. A value may be appended
+/// Finds the anomalies of transactions that append to lists and read them. A value may be appended
 /// to a key once.
 pub fn list_append(transactions: &Transactions) -> Result<Findings, Unjudgeable> {
     judge(transactions, append::infer)
@@ -82,6 +84,7 @@ pub fn list_append(transactions: &Transactions) -> Result<Findings, Unjudgeable>
 
 /// Finds anomalies in transactions that write and read registers. A value may be written to a key
 /// once. Reads of a register tell only a part of the order, so a pass is weaker than for lists.
+/// [`RwRegister`] also searches for the rest of the order.
 pub fn rw_register(transactions: &Transactions) -> Result<Findings, Unjudgeable> {
     judge(transactions, register::infer)
 }

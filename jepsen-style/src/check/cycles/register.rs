@@ -17,8 +17,7 @@
 //! stores that are serializable but not strictly. Elle has this rule as an option
 //! (`linearizable-keys?`). Here it is always on, because it does not affect weaker levels.
 //!
-//! So a pass is weaker than for lists. The order of writes that no transaction read in between
-//! stays open.
+//! The order of all other versions stays open here. `whole_order` searches for it.
 
 use super::anomaly::Anomaly;
 use super::evidence::{Evidence, Findings};
@@ -186,6 +185,9 @@ impl Inference<'_> {
     /// Judges the reads of one committed transaction at the key.
     fn reads_of(&mut self, key: KeyId, group: &[Entry]) {
         let reader = group[0].transaction;
+        let last_write = group
+            .iter()
+            .rposition(|entry| self.operation(*entry).kind == MicroKind::Write);
         let mut known: Option<ValueId> = None;
         for (place, entry) in group.iter().enumerate() {
             let operation = *self.operation(*entry);
@@ -212,12 +214,15 @@ impl Inference<'_> {
                         key,
                     };
                     self.findings.add(Anomaly::Internal, evidence);
+                    // The levels that allow this still forbid cycles of write and read dependencies.
+                    if let Some(writer) = source.filter(|writer| *writer != NONE) {
+                        self.builder.edge(writer, EdgeKind::WriteRead, reader);
+                        if last_write > Some(place) {
+                            self.builder.edge(writer, EdgeKind::WriteWrite, reader);
+                        }
+                    }
                 } else if let Some(writer) = source {
-                    let is_write = |entry: &Entry| {
-                        deadline::look();
-                        self.operation(*entry).kind == MicroKind::Write
-                    };
-                    let updates = group.iter().any(is_write);
+                    let updates = last_write.is_some();
                     let value = operation.value();
                     self.sources[entry.operation as usize] = writer;
                     self.reads.push(Read {

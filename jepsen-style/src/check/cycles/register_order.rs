@@ -133,14 +133,21 @@ impl Explain for RegisterOrder<'_> {
         second: TransactionId,
     ) -> Option<Reason> {
         let read = |key: KeyId, value: ValueId| self.wrote(first, key, value).then_some(value);
+        let steps = self.transactions.operations(second);
+        let mut reads = steps
+            .iter()
+            .enumerate()
+            .filter(|(_, step)| step.kind == MicroKind::ReadValue);
         match kind {
-            EdgeKind::WriteRead => self.reads(second).find_map(|operation| {
+            EdgeKind::WriteRead => reads.find_map(|(_, operation)| {
                 let (key, value) = (operation.key, read(operation.key, operation.value())?);
                 Some(Reason::Read { key, value })
             }),
-            EdgeKind::WriteWrite => self.reads(second).find_map(|operation| {
+            EdgeKind::WriteWrite => reads.find_map(|(place, operation)| {
                 let (key, before) = (operation.key, read(operation.key, operation.value())?);
-                let after = self.final_write(second, key)?;
+                let is_write =
+                    |step: &&MicroOperation| step.kind == MicroKind::Write && step.key == key;
+                let after = steps[place..].iter().rfind(is_write)?.value();
                 Some(Reason::Overwrote {
                     key,
                     before,

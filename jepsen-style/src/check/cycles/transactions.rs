@@ -214,6 +214,19 @@ impl Transactions {
         self.spans[transaction as usize].outcome
     }
 
+    /// A copy in which all transactions of unknown outcome have aborted.
+    pub(super) fn with_unknown_aborted(&self) -> Self {
+        let mut copy = self.clone();
+        for span in copy
+            .spans
+            .iter_mut()
+            .filter(|span| span.outcome == Outcome::Unknown)
+        {
+            (span.outcome, span.completed) = (Outcome::Failed, span.invoked);
+        }
+        copy
+    }
+
     /// Whether each transaction committed.
     pub(super) fn committed(&self) -> Vec<bool> {
         let outcomes = self.spans.iter().map(|span| span.outcome);

@@ -87,10 +87,10 @@ impl Checker for EtcdApi {
                     .and_then(serde_json::Value::as_u64);
                 let wrong = place.and_then(|place| history.clients().nth(place as usize));
                 report.origin.invocation = wrong.map(|wrong| wrong.invoked.order);
-                report
+                report.counting(history.clients().skip(1))
             }
             Err(reason) => {
-                Report::unknown(format!("this is no recording of the etcd API: {reason}"))
+                Report::misfit(format!("this is no recording of the etcd API: {reason}"))
             }
         }
     }

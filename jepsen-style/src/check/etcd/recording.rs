@@ -28,7 +28,7 @@ pub struct Recording {
 
 /// What is promised in a run, and how the run began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Conditions {
     /// Whether the servers are etcd, which differs from the model in a few ways.
     pub is_etcd: bool,
@@ -77,7 +77,7 @@ impl Conditions {
 
 /// The token of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Login {
     /// Its owner.
     pub user: String,

@@ -42,7 +42,7 @@ impl Registers {
         let is_read = |one: &&Operation| one.function.as_str() == "get" && one.is_ok();
         let reads = self.history.clients().filter(is_read).count();
         let report = Linearizability::of(Register::default()).check(&self.history);
-        if report.verdict == Verdict::Pass && reads == 0 {
+        if report.verdict != Verdict::Fail && reads == 0 {
             return Report::unknown("no get of a register has succeeded");
         }
         report.with("reads", reads)

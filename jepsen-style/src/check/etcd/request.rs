@@ -6,7 +6,7 @@ use super::recording::Conditions;
 
 /// One key, or a range of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Keys {
     /// The first key.
     pub key: String,
@@ -82,7 +82,7 @@ pub enum Field {
 
 /// A read. Zero means that a number is not given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's RangeRequest")]
 pub struct Range {
     pub keys: Keys,
@@ -111,7 +111,7 @@ impl Range {
 
 /// A write of one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's PutRequest")]
 pub struct Put {
     pub key: String,
@@ -136,7 +136,7 @@ impl Put {
 
 /// A deletion of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Delete {
     /// The keys.
     pub keys: Keys,
@@ -173,7 +173,7 @@ pub struct Compare(pub Keys, pub Relation, pub Target);
 
 /// A transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Txn {
     /// The conditions.
     pub compares: Vec<Compare>,
@@ -239,7 +239,7 @@ impl Txn {
 
 /// A place in the queue of a lock or an election.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Place {
     /// The name of the lock or election.
     pub name: String,

@@ -7,7 +7,7 @@ use super::request::{Access, Keys};
 
 /// A version of a key. A deletion has only the key and the revision `modified`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's KeyValue")]
 pub struct KeyValue {
     pub key: String,
@@ -20,7 +20,7 @@ pub struct KeyValue {
 
 /// A change of one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Event {
     /// Whether the key was deleted.
     pub deleted: bool,
@@ -32,7 +32,7 @@ pub struct Event {
 
 /// The header of a response. Ids keep their 64 bits, so they may be negative.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's ResponseHeader")]
 pub struct Header {
     pub cluster: i64,
@@ -43,7 +43,7 @@ pub struct Header {
 
 /// The keys that a read found, or that a write replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Found {
     /// The versions.
     pub kvs: Vec<KeyValue>,
@@ -93,7 +93,7 @@ pub enum Response {
 
 /// A watcher, as its client creates it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's WatchCreateRequest")]
 pub struct Watcher {
     pub id: i64,
@@ -108,7 +108,7 @@ pub struct Watcher {
 
 /// A response on a stream of watchers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields of etcd's WatchResponse")]
 pub struct Notice {
     pub header: Header,
@@ -137,7 +137,7 @@ pub enum Message {
 
 /// The error of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Error {
     /// The name of the gRPC code, such as `Unavailable`.
     pub code: String,

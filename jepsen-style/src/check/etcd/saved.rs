@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::recording::{Call, Login, Recording, Time};
 use super::request::{Op, Request};
 use super::response::Error;
-use super::words::{brief, json};
+use super::words::{brief, json, require};
 use crate::history::{Details, History, Moment, Operation, Outcome, Process, Value};
 
 const CONDITIONS: &str = "conditions";
@@ -163,7 +163,7 @@ fn call(operation: &Operation) -> Result<Call, String> {
         .details
         .as_ref()
         .and_then(|details| details.node.as_text());
-    Ok(Call {
+    let call = Call {
         node: node.unwrap_or_default().to_owned(),
         connection: input.connection,
         login: input.login,
@@ -171,7 +171,13 @@ fn call(operation: &Operation) -> Result<Call, String> {
         began: operation.invoked.nanoseconds,
         ended: operation.ended.ok_or("the call has no end")?.nanoseconds,
         result,
-    })
+    };
+    let kind = call.kind();
+    require!(
+        operation.function.as_str() == kind,
+        "the request is a {kind}"
+    );
+    Ok(call)
 }
 
 fn parse<T: DeserializeOwned>(value: &Value) -> Result<T, String> {

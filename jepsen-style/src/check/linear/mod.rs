@@ -161,6 +161,25 @@ impl<M: Model> Linearizability<M> {
         }
     }
 
+    /// Whether a history has a response that could be wrong. The error names the first operation
+    /// that the model does not understand.
+    fn can_fail(&self, history: &History) -> Result<bool, String> {
+        history.clients().try_fold(false, |can_fail, operation| {
+            let call = match operation.outcome {
+                Outcome::Failed => self.model.call(&Operation {
+                    outcome: Outcome::Unknown,
+                    ..operation.clone()
+                }),
+                Outcome::Ok | Outcome::Unknown => self.model.call(operation),
+            };
+            match call.map_err(|error| format!("{operation}: {error}"))? {
+                _ if !operation.is_ok() => Ok(can_fail),
+                Some(call) => Ok(can_fail || self.model.can_be_wrong(&call)),
+                None => Err(format!("{operation}: the model does not judge it")),
+            }
+        })
+    }
+
     /// Reads the operations with the model and splits them by object.
     fn objects<'a>(&self, operations: &'a [Operation]) -> Result<Objects<'a, M::Call>, String> {
         let mut objects = Objects {
@@ -213,8 +232,15 @@ struct Objects<'a, C> {
 
 impl<M: Model> Checker for Linearizability<M> {
     fn check(&self, history: &History) -> Report {
+        let can_fail = match self.can_fail(history) {
+            Ok(can_fail) => can_fail,
+            Err(reason) => return Report::misfit(reason),
+        };
         let report = match self.judge(history) {
-            Judgement::Linearizable => Report::pass(),
+            Judgement::Linearizable if can_fail => Report::pass().counting(history.clients()),
+            Judgement::Linearizable => Report::unknown(
+                "no operation has a response that could be wrong, so nothing was judged",
+            ),
             Judgement::Unknown(reason) => Report::unknown(reason),
             Judgement::Illegal { object, reason } => {
                 // The verdict is known. If the deadline passes during the explanation, the failure

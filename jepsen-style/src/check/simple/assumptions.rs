@@ -33,7 +33,7 @@ impl Checker for SingleThreaded {
                 ));
             }
         }
-        Report::pass()
+        Report::pass().counting(history.clients())
     }
 }
 

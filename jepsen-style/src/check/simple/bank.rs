@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use super::functions::Functions;
 use crate::check::{Checker, Report};
-use crate::history::{History, Operation, Value};
+use crate::history::{History, Operation, Shape, Value};
 
 /// Whether an account may be overdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +28,19 @@ pub struct Bank {
     pub overdraft: Overdraft,
 }
 
+const FUNCTIONS: Functions = Functions(&[
+    ("transfer", Shape::Map, Shape::Confirmation),
+    ("read", Shape::Nothing, Shape::Map),
+]);
+
 impl Checker for Bank {
     fn check(&self, history: &History) -> Report {
+        FUNCTIONS.judge(history, |object| self.object(object))
+    }
+}
+
+impl Bank {
+    fn object(&self, history: &History) -> Report {
         let reads = history
             .clients()
             .filter(|operation| operation.function.as_str() == "read" && operation.is_ok());
@@ -66,6 +78,12 @@ impl Checker for Bank {
         }
         let report = match errors.len() {
             _ if count == 0 => Report::unknown("the accounts were never read"),
+            0 if expected.is_some_and(|(_, all)| all.is_empty()) => {
+                Report::unknown("no read shows an account")
+            }
+            0 if count == 1 && self.total.is_none() => {
+                Report::unknown("the accounts were read once, so no totals were compared")
+            }
             0 => Report::pass(),
             wrong => Report::fail(format!("{wrong} reads are wrong: {}", errors[0]))
                 .with_evidence(errors.into_iter().take(8)),
@@ -76,10 +94,7 @@ impl Checker for Bank {
 
 /// The balance of each account.
 fn balances<'a>(read: &'a Operation) -> Result<Vec<(&'a Value, i64)>, String> {
-    let entries = read
-        .output
-        .as_map()
-        .ok_or_else(|| format!("the response is not a map of accounts: {read}"))?;
+    let entries = read.output.as_map().unwrap_or_default();
     let balance = |(account, balance): &'a (Value, Value)| match balance.as_integer() {
         Some(balance) => Ok((account, balance)),
         None => Err(format!("account {account} has no balance: {read}")),

@@ -6,8 +6,9 @@
 //! read returned can be in it. Every counter respects these bounds, linearizable or not. They cost
 //! one sort.
 
+use super::functions::Functions;
 use crate::check::{Checker, Report};
-use crate::history::{History, Outcome};
+use crate::history::{History, Outcome, Shape};
 
 /// Judges reads of one counter that started at zero.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +34,19 @@ struct Read {
     invoked: u32,
 }
 
+const FUNCTIONS: Functions = Functions(&[
+    ("add", Shape::Integer, Shape::Confirmation),
+    ("read", Shape::Nothing, Shape::Integer),
+]);
+
 impl Checker for Counter {
     fn check(&self, history: &History) -> Report {
+        FUNCTIONS.judge(history, Self::object)
+    }
+}
+
+impl Counter {
+    fn object(history: &History) -> Report {
         let mut steps: Vec<(u32, Step)> = Vec::new();
         let mut reads: Vec<Read> = Vec::new();
         for operation in history.clients() {
@@ -45,18 +57,17 @@ impl Checker for Counter {
             ) {
                 ("add", Outcome::Failed, _) | ("read", Outcome::Failed | Outcome::Unknown, _) => {}
                 ("add", outcome, ended) => {
-                    let Some(number) = operation.input.as_integer() else {
-                        return Report::unknown(format!("not an integer: {operation}"));
-                    };
+                    let number = operation.input.as_integer().expect("the shape was checked");
                     steps.push((operation.invoked.order, Step::Possible(number)));
                     if let (Outcome::Ok, Some(ended)) = (outcome, ended) {
                         steps.push((ended.order, Step::Certain(number)));
                     }
                 }
                 ("read", Outcome::Ok, Some(ended)) => {
-                    let Some(shown) = operation.output.as_integer() else {
-                        return Report::fail(format!("not an integer: {operation}"));
-                    };
+                    let shown = operation
+                        .output
+                        .as_integer()
+                        .expect("the shape was checked");
                     let invoked = operation.invoked.order;
                     steps.push((invoked, Step::Begin(reads.len())));
                     steps.push((ended.order, Step::End(reads.len())));

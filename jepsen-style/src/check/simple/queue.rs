@@ -10,9 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use super::functions::Functions;
 use crate::check::{Checker, Report};
 use crate::deadline;
-use crate::history::{History, Operation, Outcome, Value};
+use crate::history::{History, Operation, Outcome, Shape, Value};
 
 /// Judges one queue by counting.
 #[derive(Clone, Copy, Debug)]
@@ -28,15 +29,28 @@ struct Account {
     settled: u32,
 }
 
+const FUNCTIONS: Functions = Functions(&[
+    ("enqueue", Shape::Something, Shape::Confirmation),
+    ("dequeue", Shape::Nothing, Shape::Any),
+    ("drain", Shape::Nothing, Shape::List),
+]);
+
 impl Checker for TotalQueue {
     fn check(&self, history: &History) -> Report {
+        FUNCTIONS.judge(history, Self::object)
+    }
+}
+
+impl TotalQueue {
+    fn object(history: &History) -> Report {
         let mut accounts: BTreeMap<&Value, Account> = BTreeMap::new();
         let (mut found_empty, mut unknown_dequeues) = (None, 0_u64);
         for operation in history.clients() {
             match operation.function.as_str() {
                 "enqueue" => enqueue(accounts.entry(&operation.input).or_default(), operation),
-                "dequeue" | "drain" if operation.outcome == Outcome::Unknown => {
-                    unknown_dequeues += 1;
+                "drain" if operation.outcome == Outcome::Unknown => unknown_dequeues = u64::MAX,
+                "dequeue" if operation.outcome == Outcome::Unknown => {
+                    unknown_dequeues = unknown_dequeues.saturating_add(1);
                 }
                 "dequeue" if operation.is_ok() && !operation.output.is_nil() => {
                     accounts.entry(&operation.output).or_default().taken += 1;
@@ -115,6 +129,8 @@ fn judge(
         Report::unknown(format!(
             "{remaining} elements were not dequeued, and no client found the queue empty after them"
         ))
+    } else if accounts.values().all(|account| account.taken == 0) {
+        Report::unknown("no element has passed the queue")
     } else {
         Report::pass()
     };

@@ -10,10 +10,11 @@
 
 use rustc_hash::FxHashMap;
 
+use super::functions::Functions;
 use super::latency;
-use crate::check::{Checker, Report};
+use crate::check::{Checker, Report, Verdict};
 use crate::deadline;
-use crate::history::{History, Operation, Outcome, Value};
+use crate::history::{History, Operation, Outcome, Shape, Value};
 
 /// Whether a read may miss an element that a later read shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +47,19 @@ struct Element {
     is_read: bool,
 }
 
+const FUNCTIONS: Functions = Functions(&[
+    ("add", Shape::Something, Shape::Confirmation),
+    ("read", Shape::Nothing, Shape::List),
+]);
+
 impl Checker for SetFull {
     fn check(&self, history: &History) -> Report {
+        FUNCTIONS.judge(history, |object| self.object(object))
+    }
+}
+
+impl SetFull {
+    fn object(&self, history: &History) -> Report {
         let reads: Vec<&Operation> = history
             .clients()
             .filter(|operation| operation.function.as_str() == "read" && operation.is_ok())
@@ -199,6 +211,11 @@ impl SetFull {
             Report::fail(format!("{} elements were stale", stale.len())).with_evidence(first(stale))
         } else if stable == 0 && stale.is_empty() {
             Report::unknown("no element was known before a read began")
+        } else if never_read > 0 {
+            Report::new(
+                Verdict::Pass,
+                format!("no read came after {never_read} of the elements"),
+            )
         } else {
             Report::pass()
         };
@@ -223,7 +240,6 @@ mod tests {
 
     use super::super::testing::{history, numbers, ok, unknown};
     use super::*;
-    use crate::check::Verdict;
 
     const STRICT: SetFull = SetFull {
         staleness: Staleness::Forbidden,

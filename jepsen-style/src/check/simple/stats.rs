@@ -1,13 +1,14 @@
 //! Statistics: outcomes and latencies of each function.
 //!
-//! The checker only decides whether there was anything to judge. If a function never succeeded, the
-//! other verdicts say little, and the verdict is *unknown*.
+//! The checker decides whether the run has shown something. The verdict is *unknown* unless each
+//! function succeeded, each kind of fault took effect and was healed, and each node served after
+//! the heal. A node that ended by itself fails the run.
 
 use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::latency;
+use super::{exposure, latency};
 use crate::check::{Checker, Report};
 use crate::history::{History, Outcome};
 
@@ -45,12 +46,16 @@ impl Checker for Stats {
             .collect();
         let report = match silent.is_empty() {
             _ if functions.is_empty() => Report::unknown("the history has no operations"),
-            true => Report::pass(),
+            true => exposure::faults_struck(history)
+                .and_then(|healed| exposure::all_served(history, healed))
+                .err()
+                .unwrap_or_else(|| Report::pass().counting(history.clients())),
             false => Report::unknown(format!(
                 "these functions never succeeded: {}",
                 silent.join(", ")
             )),
         };
+        let report = exposure::no_node_ended(history).err().unwrap_or(report);
         functions.into_iter().fold(report, |report, (name, count)| {
             let row = json!({
                 "ok": count.ok,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::{Checker, Report};
+use crate::check::{Checker, Report, Verdict};
 use crate::history::{History, Operation};
 
 /// Finds errors that are not in a list.
@@ -32,7 +32,11 @@ impl Checker for UnhandledErrors {
             }
         }
         if errors.is_empty() {
-            return Report::pass();
+            return match history.clients().count() {
+                0 => Report::unknown("the history has no operations"),
+                all => Report::new(Verdict::Pass, format!("{all} operations were judged"))
+                    .with("judged", all),
+            };
         }
         let lines = errors.iter().map(|(text, (count, first))| {
             format!(
@@ -52,7 +56,6 @@ impl Checker for UnhandledErrors {
 mod tests {
     use super::super::testing::{failed, history};
     use super::*;
-    use crate::check::Verdict;
     use crate::history::{Details, Value};
 
     fn with_error(error: &str) -> Operation {

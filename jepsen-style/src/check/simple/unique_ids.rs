@@ -5,15 +5,24 @@
 
 use std::collections::BTreeMap;
 
+use super::functions::Functions;
 use crate::check::{Checker, Report};
-use crate::history::{History, Operation, Value};
+use crate::history::{History, Operation, Shape, Value};
 
 /// Judges generated ids.
 #[derive(Clone, Copy, Debug)]
 pub struct UniqueIds;
 
+const FUNCTIONS: Functions = Functions(&[("generate", Shape::Nothing, Shape::Something)]);
+
 impl Checker for UniqueIds {
     fn check(&self, history: &History) -> Report {
+        FUNCTIONS.judge(history, Self::object)
+    }
+}
+
+impl UniqueIds {
+    fn object(history: &History) -> Report {
         let mut owners: BTreeMap<&Value, &Operation> = BTreeMap::new();
         let (mut twice, mut count) = (Vec::new(), 0_u64);
         let generated = history

@@ -24,7 +24,7 @@ pub use keys::per_key;
 pub use mix::{any, mix, reserve};
 pub use pace::{limit, stagger, time_limit};
 pub use phase::phases;
-pub use source::{Unique, each, forever, from_fn};
+pub use source::{Unique, each, everywhere, forever, from_fn};
 
 use crate::history::{Name, Operation, Process, Value};
 use crate::random::Random;
@@ -93,12 +93,12 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The first free client.
-    pub fn client(&self) -> Option<Process> {
-        self.free
-            .iter()
-            .copied()
-            .find(|process| *process != Process::Nemesis)
+    /// Draws one of the free clients. The first would get most operations, and so would its node.
+    pub fn client(&mut self) -> Option<Process> {
+        let clients = self
+            .free
+            .partition_point(|process| *process != Process::Nemesis);
+        self.random.among(&self.free[..clients]).copied()
     }
 
     /// The same context with only `free` as free processes.

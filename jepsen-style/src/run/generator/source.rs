@@ -1,7 +1,10 @@
 //! Basic generators.
 
-use super::{Ask, Context, Generator, Next};
-use crate::history::{Process, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Ask, Context, Generator, Next, sooner};
+use crate::history::{Operation, Process, Value};
 
 /// Which processes a generator uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,7 +14,7 @@ enum Asker {
 }
 
 impl Asker {
-    fn free(self, context: &Context<'_>) -> Option<Process> {
+    fn free(self, context: &mut Context<'_>) -> Option<Process> {
         match self {
             Self::Clients => context.client(),
             Self::Nemesis => context
@@ -30,7 +33,7 @@ pub struct Each {
     asker: Asker,
 }
 
-/// Yields every operation of `asks` once, in order, for the first free client.
+/// Yields every operation of `asks` once, in order, for any free client.
 pub fn each(asks: impl IntoIterator<Item = Ask>) -> Each {
     Each {
         asks: asks.into_iter().collect::<Vec<_>>().into_iter(),
@@ -69,7 +72,7 @@ pub struct FromFn<F> {
     asker: Asker,
 }
 
-/// Yields the operations that `make` returns, for the first free client, until it returns `None`.
+/// Yields the operations that `make` returns, for any free client, until it returns `None`.
 pub fn from_fn<F: FnMut(&mut Context<'_>) -> Option<Ask> + Send>(make: F) -> FromFn<F> {
     FromFn {
         make,
@@ -99,6 +102,58 @@ impl<F: FnMut(&mut Context<'_>) -> Option<Ask> + Send> Generator for FromFn<F> {
             return Next::Blocked;
         };
         (self.make)(context).map_or(Next::Done, |ask| Next::Ask(process, ask))
+    }
+}
+
+/// One operation for each client.
+#[derive(Debug, Clone)]
+pub struct Everywhere {
+    ask: Ask,
+    /// When each thread may try again.
+    due: BTreeMap<u32, Duration>,
+    /// The processes that have succeeded.
+    served: BTreeSet<Process>,
+}
+
+/// Lets each client repeat `ask` until it succeeds, so that every node is asked. The generator needs
+/// a time limit, because a node may never serve.
+pub fn everywhere(ask: Ask) -> Everywhere {
+    Everywhere {
+        ask,
+        due: BTreeMap::new(),
+        served: BTreeSet::new(),
+    }
+}
+
+impl Generator for Everywhere {
+    fn next(&mut self, context: &mut Context<'_>) -> Next {
+        const PAUSE: Duration = Duration::from_millis(100);
+        let mut soonest = if context.open > 0 {
+            Next::Blocked
+        } else {
+            Next::Done
+        };
+        for process in context
+            .free
+            .iter()
+            .filter(|process| !self.served.contains(process))
+        {
+            let Process::Client(number) = process else {
+                continue;
+            };
+            let due = self.due.entry(number % context.clients).or_default();
+            if *due <= context.now {
+                *due = context.now + PAUSE;
+                return Next::Ask(*process, self.ask.clone());
+            }
+            soonest = sooner(soonest, Next::Wait(*due));
+        }
+        soonest
+    }
+
+    fn completed(&mut self, operation: &Operation) {
+        self.served
+            .extend(operation.is_ok().then_some(operation.process));
     }
 }
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::fault::Shape;
+use super::group::members;
 
 /// The connections of this machine, as Linux lists them.
 const CONNECTIONS: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
@@ -205,7 +206,13 @@ impl Shared {
         let state = self.lock();
         let socket = socket(port, relay)?;
         let has_socket = |process: &Option<u32>| process.is_some_and(|one| owns(one, &socket));
-        state.processes.iter().position(has_socket)
+        let group_has_socket = |group: &Option<u32>| {
+            group.is_some_and(|group| members(group).any(|one| owns(one, &socket)))
+        };
+        let nodes = || state.processes.iter();
+        nodes()
+            .position(has_socket)
+            .or_else(|| nodes().position(group_has_socket))
     }
 
     /// Passes data on until one end closes.

@@ -5,6 +5,7 @@
 //! | [`fault`] | [`Fault`]: a fault as data, and its form in a history |
 //! | [`package`] | [`Package`]: faults of one kind, with a schedule and the end of the fault |
 //! | [`processes`] | [`Processes`]: real processes that are killed, paused and started |
+//! | `group` | a node as a process group |
 //! | [`links`] | [`Links`]: links between real processes that are cut |
 //!
 //! A nemesis is a [`Client`](crate::run::client::Client) for
@@ -14,6 +15,7 @@
 //! So a run without faults does not look like a run that survived them.
 
 pub mod fault;
+mod group;
 pub mod links;
 pub mod package;
 pub mod processes;

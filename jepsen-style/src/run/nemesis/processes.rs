@@ -3,19 +3,22 @@
 
 use std::fmt;
 use std::io;
-use std::process::{Child, Command};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::group::Group;
 use super::{Fault, Links, Target};
 use crate::history::Value;
+use crate::history::faults::{ENDED_BY_ITSELF, INSPECT};
 use crate::random::Random;
 use crate::run::client::{Client, Response};
 use crate::run::generator::Ask;
 use crate::run::threads::Blocking;
 
-/// Processes that run until this is dropped.
+/// Processes that run until this is dropped. A node is a process group, so a fault strikes all that
+/// its command has started. The command has to stay in the foreground: the nemesis reports its end.
 ///
 /// [`Processes::nemesis`] is the client for
 /// [`Process::Nemesis`](crate::history::Process::Nemesis). It injects [`Fault::Kill`] and
@@ -54,6 +57,8 @@ struct Shared {
     links: Option<Links>,
     leader: Option<FindLeader>,
     random: Random,
+    /// The first node that has ended by itself since the last response of the nemesis.
+    ended: Option<(usize, ExitStatus)>,
 }
 
 impl fmt::Debug for Shared {
@@ -65,7 +70,7 @@ impl fmt::Debug for Shared {
 #[derive(Debug)]
 struct Node {
     command: Command,
-    process: Option<Child>,
+    process: Option<Group>,
 }
 
 impl Processes {
@@ -77,8 +82,7 @@ impl Processes {
         Self::starting(commands, None)
     }
 
-    /// Starts a process for each command, whose links can be cut. Each process has to be the node
-    /// itself. A shell that starts the node has to replace itself by `exec`.
+    /// Starts a process for each command, whose links can be cut.
     ///
     /// # Errors
     /// When a program cannot be started. Those before it are killed.
@@ -107,11 +111,18 @@ impl Processes {
                 nodes: nodes.collect(),
                 links,
                 leader: None,
+                ended: None,
                 random: Random::new(1),
             })),
         };
         processes.inject(&Fault::Start)?;
         Ok(processes)
+    }
+
+    /// The number of nodes.
+    #[must_use]
+    pub fn nodes(&self) -> usize {
+        self.lock().nodes.len()
     }
 
     /// The number of processes that run or are paused.
@@ -128,7 +139,9 @@ impl Processes {
     /// When the operating system refuses, when nobody leads, or with
     /// [`io::ErrorKind::Unsupported`] for a fault that these processes cannot have.
     pub fn inject(&self, fault: &Fault) -> io::Result<Vec<i64>> {
-        self.lock().inject(fault)
+        let mut shared = self.lock();
+        shared.reap();
+        shared.inject(fault)
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -140,23 +153,14 @@ impl Processes {
     pub fn nemesis(&self) -> Box<dyn Client> {
         let shared = Arc::clone(&self.shared);
         Box::new(Blocking(move |ask: &Ask| {
-            let Some(fault) = Fault::of(ask) else {
-                return Response::failed("this is no fault");
-            };
             let mut shared = shared.lock();
-            match shared.inject(&fault) {
-                Ok(_) if matches!(fault, Fault::Partition(..)) => Response::ok(
-                    shared
-                        .links
-                        .as_ref()
-                        .map_or_else(String::new, Links::in_words),
-                ),
-                Ok(nodes) => {
-                    let names = nodes.into_iter().map(|number| format!("n{number}").into());
-                    Response::ok(Value::list(names))
-                }
-                Err(error) => Response::failed(error.to_string()),
+            shared.reap();
+            let mut response = shared.respond(ask);
+            if let Some((number, status)) = shared.ended.take() {
+                response.error = format!("{ENDED_BY_ITSELF} with {status}").into();
+                response.node = format!("n{number}").into();
             }
+            response
         }))
     }
 }
@@ -169,10 +173,41 @@ impl Drop for Processes {
 }
 
 impl Shared {
+    /// Notes the nodes that have ended by themselves.
+    fn reap(&mut self) {
+        for (number, node) in (1..).zip(&mut self.nodes) {
+            if let Some(status) = node.process.as_mut().and_then(Group::ended) {
+                self.ended.get_or_insert((number, status));
+                node.process = None;
+            }
+        }
+    }
+
+    fn respond(&mut self, ask: &Ask) -> Response {
+        let fault = match Fault::of(ask) {
+            Some(fault) => fault,
+            None if ask.function == INSPECT => return Response::ok(Value::Nil),
+            None => return Response::failed("this is no fault"),
+        };
+        match (self.inject(&fault), &self.links) {
+            (Ok(_), Some(links)) if matches!(fault, Fault::Partition(..)) => {
+                Response::ok(links.in_words())
+            }
+            (Ok(nodes), _) => Response::ok(Value::list(
+                nodes.iter().map(|number| format!("n{number}").into()),
+            )),
+            (Err(error), _) => Response::failed(error.to_string()),
+        }
+    }
+
     fn inject(&mut self, fault: &Fault) -> io::Result<Vec<i64>> {
         let nodes: Vec<usize> = match fault {
-            Fault::Kill(target) | Fault::Pause(target) | Fault::Partition(_, target) => {
-                self.chosen(target)?
+            Fault::Partition(_, target) => self.chosen(target)?,
+            Fault::Kill(target) | Fault::Pause(target) => {
+                let chosen = self.chosen(target)?.into_iter();
+                chosen
+                    .filter(|number| self.nodes[*number].process.is_some())
+                    .collect()
             }
             Fault::Start | Fault::Resume | Fault::HealNetwork => (0..self.nodes.len()).collect(),
             other => {
@@ -197,11 +232,12 @@ impl Shared {
     fn strike(&mut self, fault: &Fault, nodes: &[usize]) -> io::Result<()> {
         for number in nodes {
             let node = &mut self.nodes[*number];
-            match fault {
-                Fault::Kill(_) => node.kill()?,
-                Fault::Pause(_) => node.signal("STOP")?,
-                Fault::Resume => node.signal("CONT")?,
-                _ => node.start(*number, self.links.as_ref())?,
+            match (fault, &node.process) {
+                (Fault::Kill(_), _) => node.process = None,
+                (Fault::Pause(_), Some(group)) => group.signal("STOP")?,
+                (Fault::Resume, Some(group)) => group.signal("CONT")?,
+                (Fault::Start, _) => node.start(*number, self.links.as_ref())?,
+                _ => {}
             }
         }
         Ok(())
@@ -248,13 +284,9 @@ fn unsupported(problem: &str) -> io::Error {
 impl Node {
     /// Starts the process with this number unless it runs.
     fn start(&mut self, number: usize, links: Option<&Links>) -> io::Result<()> {
-        let has_ended = match &mut self.process {
-            Some(process) => process.try_wait()?.is_some(),
-            None => true,
-        };
-        if has_ended {
+        if self.process.is_none() {
             let mut spawn = || {
-                let process = self.command.spawn()?;
+                let process = Group::start(&mut self.command)?;
                 let id = process.id();
                 Ok((process, id))
             };
@@ -264,28 +296,6 @@ impl Node {
             });
         }
         Ok(())
-    }
-
-    /// Kills the process and waits until it has ended.
-    fn kill(&mut self) -> io::Result<()> {
-        if let Some(mut process) = self.process.take() {
-            process.kill()?;
-            process.wait()?;
-        }
-        Ok(())
-    }
-
-    /// The standard library sends no other signal than the one that kills. Every shell does.
-    fn signal(&self, name: &str) -> io::Result<()> {
-        let Some(process) = &self.process else {
-            return Ok(());
-        };
-        let line = format!("kill -{name} {}", process.id());
-        let ended = Command::new("sh").args(["-c", &line]).status()?;
-        match ended.success() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!("{line} failed"))),
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Appends to strings, key by key. All appended parts differ, so a read tells the order of all
 //! appends before it.
 
-use super::{Size, Workload, nothing};
+use super::{Size, Workload};
 use crate::check::linear::Linearizability;
 use crate::model::kv::KeyValue;
 use crate::run::generator::{Ask, Unique, forever, from_fn, limit, mix, per_key};
@@ -21,7 +21,7 @@ pub fn append(size: Size) -> Workload {
     Workload {
         name: "append",
         generator: Box::new(generator),
-        last: nothing(),
+        read: Ask::new("get").of(0),
         checker: Box::new(Linearizability::of(KeyValue)),
     }
 }

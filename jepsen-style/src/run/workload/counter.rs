@@ -2,7 +2,7 @@
 
 use super::Workload;
 use crate::check::simple::counter::Counter;
-use crate::run::generator::{Ask, each, forever, mix};
+use crate::run::generator::{Ask, forever, mix};
 
 /// The workload.
 pub fn counter() -> Workload {
@@ -11,7 +11,7 @@ pub fn counter() -> Workload {
     Workload {
         name: "counter",
         generator: Box::new(mix(vec![(1, Box::new(add)), (1, Box::new(read))])),
-        last: Box::new(each([Ask::new("read")])),
+        read: Ask::new("read"),
         checker: Box::new(Counter),
     }
 }

@@ -16,7 +16,7 @@ pub mod register;
 pub mod set;
 
 use crate::check::Checker;
-use crate::run::generator::Generator;
+use crate::run::generator::{Ask, Generator};
 
 /// The operations of a test, with the checker for them.
 pub struct Workload {
@@ -24,8 +24,8 @@ pub struct Workload {
     pub name: &'static str,
     /// The operations during the faults. This generator never ends, so it needs a limit.
     pub generator: Box<dyn Generator>,
-    /// The operations at the end, when all faults are healed and no operation is open.
-    pub last: Box<dyn Generator>,
+    /// A read. Every node has to serve it before the faults and after the heal.
+    pub read: Ask,
     /// The checker.
     pub checker: Box<dyn Checker>,
 }
@@ -37,9 +37,4 @@ pub struct Size {
     pub group: u32,
     /// Number of operations on each key. A few hundred are judged quickly.
     pub per_key: u64,
-}
-
-/// A generator without operations.
-fn nothing() -> Box<dyn Generator> {
-    Box::new(crate::run::generator::each([]))
 }

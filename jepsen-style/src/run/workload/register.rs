@@ -1,6 +1,6 @@
 //! Reads, writes and compare-and-set on many keys, each a linearizable register.
 
-use super::{Size, Workload, nothing};
+use super::{Size, Workload};
 use crate::check::linear::Linearizability;
 use crate::history::Value;
 use crate::model::register::CasRegister;
@@ -33,7 +33,7 @@ pub fn register(size: Size) -> Workload {
     Workload {
         name: "register",
         generator: Box::new(generator),
-        last: nothing(),
+        read: Ask::new("read").of(0),
         checker: Box::new(Linearizability::of(CasRegister::default())),
     }
 }

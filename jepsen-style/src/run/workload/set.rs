@@ -3,7 +3,7 @@
 
 use super::Workload;
 use crate::check::simple::set::{SetFull, Staleness};
-use crate::run::generator::{Ask, Unique, each, forever, from_fn, mix};
+use crate::run::generator::{Ask, Unique, forever, from_fn, mix};
 
 /// The workload, with ten additions for each read.
 pub fn set() -> Workload {
@@ -13,7 +13,7 @@ pub fn set() -> Workload {
     Workload {
         name: "set",
         generator: Box::new(mix(vec![(10, Box::new(add)), (1, Box::new(read))])),
-        last: Box::new(each([Ask::new("read")])),
+        read: Ask::new("read"),
         checker: Box::new(SetFull {
             staleness: Staleness::Forbidden,
         }),

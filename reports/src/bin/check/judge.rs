@@ -49,18 +49,24 @@ pub(crate) fn judge(
     file: &Path,
     progress: &Progress,
 ) -> Result<Verdicts, Problem> {
-    let read = deadline::within(end, || read(plan, file, progress))
-        .unwrap_or_else(|passed| Ok(Err(format!("{passed}; the file was not read to its end"))))?;
+    let read = deadline::within(end, || read(plan, file, progress)).unwrap_or_else(|passed| {
+        Ok(Err(Report::unknown(format!(
+            "{passed}; the file was not read to its end"
+        ))))
+    })?;
     let (history, judged) = match read {
         Ok(history) => {
             progress.judging(history.len());
             let judged = deadline::within(end, || (plan.model)(&history, &plan.settings));
-            (history, judged.map_err(|passed| passed.to_string()))
+            (
+                history,
+                judged.map_err(|passed| Report::unknown(passed.to_string())),
+            )
         }
-        Err(reason) => (History::default(), Err(reason)),
+        Err(report) => (History::default(), Err(report)),
     };
-    let judged = judged.unwrap_or_else(|reason| Judged {
-        report: Report::unknown(reason),
+    let judged = judged.unwrap_or_else(|report| Judged {
+        report,
         order: None,
     });
     let is_told = plan.output == Output::Text && judged.report.verdict == Verdict::Fail;
@@ -73,7 +79,7 @@ pub(crate) fn judge(
 }
 
 /// The history of a file, or the reason why its verdict is unknown.
-fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History, String>, Problem> {
+fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History, Report>, Problem> {
     #[expect(
         clippy::disallowed_methods,
         reason = "a command of its own, on a real disk"
@@ -85,14 +91,20 @@ fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History,
     let history = match read_within(input, plan.format, plan.limits) {
         Ok(history) => history,
         // The recording may be valid, so this is not bad input.
-        Err(error) if error.fault == Fault::Memory => return Ok(Err(error.to_string())),
+        Err(error) if error.fault == Fault::Memory => {
+            return Ok(Err(Report::unknown(error.to_string())));
+        }
         Err(error) => return Err(Problem::Unread(error)),
     };
     if !plan.independent {
         return Ok(Ok(history));
     }
     let split = history.split_pairs();
-    Ok(split.map_err(|problem| format!("--independent does not fit this history: {problem}")))
+    Ok(split.map_err(|problem| {
+        Report::misfit(format!(
+            "--independent does not fit this history: {problem}"
+        ))
+    }))
 }
 
 /// Everything that is known about a judged history.

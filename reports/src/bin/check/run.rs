@@ -43,6 +43,7 @@ pub(crate) fn run(plan: &Plan) -> Exit {
 
 fn exit(judged: &Result<Verdicts, Problem>) -> Exit {
     match judged {
+        Ok(Verdicts { report, .. }) if report.is_misfit() => Exit::BadInput,
         Ok(Verdicts { report, .. }) => match report.verdict {
             Verdict::Pass => Exit::Pass,
             Verdict::Fail => Exit::Fail,
@@ -68,7 +69,10 @@ fn save(path: &Path, verdicts: &Verdicts) -> Result<(), String> {
 /// The verdict on a line, and the evidence below it.
 fn lines(verdicts: &Verdicts, seconds: f64) -> String {
     let proof = verdicts.document.as_deref().and_then(text::proof);
-    let said = proof.unwrap_or_else(|| verdicts.report.to_string());
+    let said = match &verdicts.report {
+        report if report.is_misfit() => format!("bad input: {}", report.reason),
+        report => proof.unwrap_or_else(|| report.to_string()),
+    };
     let (verdict, evidence) = said.split_at(said.find('\n').unwrap_or(said.len()));
     let operations = verdicts.operations;
     format!("{verdict} ({operations} operations, {seconds:.3} s){evidence}")
