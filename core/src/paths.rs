@@ -182,6 +182,14 @@ pub fn behind_json(path: &str) -> Option<&'static str> {
     row.map(|(method, _)| *method)
 }
 
+/// The name of the method behind a gRPC or JSON path, such as `Put`. It is empty if there is none.
+#[must_use]
+pub fn method(path: &str) -> &'static str {
+    let row = PATHS.iter().map(|(row, _)| *row).find(|row| *row == path);
+    let row = row.or_else(|| behind_json(path)).unwrap_or_default();
+    row.rsplit('/').next().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_jepsen_style::check::Verdict;
 
-use crate::document::{Part, RunDocument};
+use crate::document::{Clock, Part, RunDocument};
 use crate::run::{Counts, RunReport};
 
 /// The run as text for a terminal. Unless the run passed, the last line is the command that repeats
@@ -47,7 +47,7 @@ pub fn page(report: &RunReport) -> String {
 pub fn proof(document: &RunDocument) -> Option<String> {
     let (finding, operations) = (document.finding.as_ref()?, document.operations.as_ref()?);
     let mut parts = finding.evidence.iter().map(|item| item.part);
-    if !parts.any(|part| part == Part::Wrong) {
+    if !parts.any(|part| matches!(part, Part::Wrong | Part::Cause)) {
         return None;
     }
     let mut lines = vec![format!("{}: {}", document.run.verdict, finding.sentence)];
@@ -67,11 +67,19 @@ pub fn proof(document: &RunDocument) -> Option<String> {
             Part::Wrong | Part::Blamed => "  <- the wrong response",
             Part::Wrote => "  <- wrote what was read",
             Part::Replaced => "  <- had replaced it",
+            Part::Cause => &format!("  <- {}", item.name),
             Part::Open => "  <- was open",
             Part::Against | Part::Before | Part::Transaction => "",
         };
-        let (client, said) = (operations.process[number], operations.say(number));
-        lines.push(format!("  client {client}: {said}{part}"));
+        let (client, said) = (operations.who(number), operations.say(number));
+        let time = match document.clock {
+            Clock::Events => String::new(),
+            _ => format!(" at {:.3} s", operations.returned(number) as f64 / 1e6),
+        };
+        lines.push(format!("  {client}{time}: {said}{part}"));
+    }
+    if finding.evidence.iter().any(|item| item.part == Part::Cause) {
+        lines.extend(finding.lines.iter().map(|line| format!("  {line}")));
     }
     Some(lines.join("\n"))
 }

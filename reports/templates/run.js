@@ -29,6 +29,7 @@
   const faults = (run.faults ?? []).map(fault => ({ ...fault, to: fault.to ?? run.end }));
   const messages = run.messages ?? [];
   const evidenceItems = run.finding?.evidence ?? [];
+  const underlined = [...evidenceItems.map(item => item.operation), ...(run.finding?.marked ?? [])];
   const bad = evidenceItems.find(item => ['wrong', 'blamed'].includes(item.part))?.operation ?? -1;
   /** The operation that is shown first. */
   const culprit = bad >= 0 ? bad : evidenceItems[0]?.operation ?? -1;
@@ -448,7 +449,8 @@
   function passing() {
     const at = i => messages[i].at;
     const inside = messages.slice(below(messages, view.from, at), below(messages, view.to, at));
-    return inside.length < (width - gutter) / 3 ? inside : [];
+    const choices = [inside, inside.filter(({ what }) => what !== 'heartbeat')];
+    return choices.find(some => some.length < (width - gutter) / 5) ?? [];
   }
 
   /** Messages between nodes: an arrow from the sender to the receiver, when it was accepted. */
@@ -547,7 +549,7 @@
   /** The wrong response and the other evidence: on top of everything. */
   function proof(row, { lane, first, last, top, tall }) {
     const size = i => Math.max(4, x(right(i)) - x(ops.called[i]));
-    for (const { operation: i } of evidenceItems)
+    for (const i of underlined)
       if (ops.row[i] === row && i !== bad && shown[i]) box(colour.bad, x(ops.called[i]), top + tall, size(i), 2);
     if (bad < 0 || ops.row[bad] !== row) return;
     const left = x(ops.called[bad]);

@@ -40,7 +40,7 @@ impl Observer for InvariantObserver {
         self.see(time, host, event);
         let detail = match event {
             // This event comes with every message, so its text would cost too much.
-            Event::CallAccepted { node } => Detail::Number(*node),
+            Event::CallAccepted { node, method } => Detail::Labelled(*node, method),
             event => Detail::Text(format!("{event:?}")),
         };
         Some((kind(event), detail))

@@ -175,6 +175,8 @@ pub enum Event {
     CallAccepted {
         /// The calling member.
         node: u64,
+        /// The name of the method, or `heartbeat`.
+        method: &'static str,
     },
     /// The node became the leader.
     Led {

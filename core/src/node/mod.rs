@@ -366,7 +366,12 @@ impl Node {
             replica.peers().shared_view().clone(),
             services,
             self.api.clone(),
-            |node| runtime::observe(|| Event::CallAccepted { node: node.0 }),
+            |node, path| {
+                runtime::observe(|| Event::CallAccepted {
+                    node: node.0,
+                    method: crate::paths::method(path),
+                });
+            },
         );
         let told_by = Arc::clone(replica);
         let access = Arc::new(access.with_index(Arc::new(move || told_by.highest_index())));

@@ -157,7 +157,7 @@ pub(super) async fn cluster() -> Cluster {
             ..swallowing()
         },
         Arc::new(Silence),
-        |_| (),
+        |_, _| (),
     ));
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = Address::parse(&listener.local_address()).unwrap();
@@ -582,7 +582,7 @@ async fn an_impostor_with_a_genuine_certificate_is_not_taken_for_whom_was_dialle
     let (victim, impostor, dialler) = (0xa, 0xb, 0xc);
     let view = SharedView::new(members.view.clone());
     let its_tls = members.tls(impostor, view.clone());
-    let doors = AccessControl::new(view, swallowing(), Arc::new(Silence), |_| ());
+    let doors = AccessControl::new(view, swallowing(), Arc::new(Silence), |_, _| ());
     let listener = runtime::listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address();
     let server = runtime::spawn(async move {

@@ -53,6 +53,8 @@ pub struct Origin {
     pub node: Option<String>,
     /// The operation with the wrong response, as the position of its invocation among all events.
     pub invocation: Option<u32>,
+    /// The invocations of the operations that set the expectation, each with its part in words.
+    pub causes: Vec<(u32, String)>,
 }
 
 /// A verdict with its evidence.
@@ -184,6 +186,22 @@ impl Report {
         self.origin.node = operation.node();
         self.origin.invocation = Some(operation.invoked.order);
         self.at(Duration::from_nanos(operation.end().nanoseconds))
+    }
+
+    /// Names operations that set the expectation which the [blamed](Self::blaming) one has broken.
+    /// `part` says what each has done, such as "added a lost element".
+    #[must_use]
+    pub fn citing<'a>(
+        mut self,
+        operations: impl IntoIterator<Item = &'a Operation>,
+        part: &str,
+    ) -> Self {
+        self.origin.causes.extend(
+            operations
+                .into_iter()
+                .map(|one| (one.invoked.order, part.to_owned())),
+        );
+        self
     }
 
     /// Combines the reports of `parts`.

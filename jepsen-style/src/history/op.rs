@@ -47,6 +47,16 @@ pub struct Moment {
     pub nanoseconds: u64,
 }
 
+/// The time in seconds, or the position of the event if there is no clock.
+impl fmt::Display for Moment {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.nanoseconds {
+            0 => write!(formatter, "event {}", self.order),
+            time => write!(formatter, "{:.3} s", time as f64 / 1e9),
+        }
+    }
+}
+
 impl Moment {
     /// The moment of the event at position `order`, without a clock reading.
     pub const fn at(order: u32) -> Self {

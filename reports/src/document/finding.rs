@@ -7,7 +7,8 @@
 //! response, and the operations that were open.
 //!
 //! For transactions the proof is the shortest cycle, with the reason why each transaction comes
-//! before the next one. An anomaly without a cycle has only its transactions.
+//! before the next one. An anomaly without a cycle has only its transactions. Every other checker
+//! blames one operation, and cites those that set the expectation.
 
 use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_jepsen_style::history::{History, Operation};
@@ -45,6 +46,9 @@ pub struct Finding {
     pub answered: String,
     /// The operations, in the order in which they are read.
     pub evidence: Vec<EvidenceItem>,
+    /// Further causes, such as the adds of all lost elements. The timeline marks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marked: Vec<u32>,
     /// The lines of the checker.
     pub lines: Vec<String>,
 }
@@ -57,12 +61,15 @@ pub struct EvidenceItem {
     pub operation: u32,
     /// The part of the operation.
     pub part: Part,
-    /// The name of a transaction in reasons. It is empty for other operations.
+    /// The name of a transaction in reasons, or what a cause has done. It is otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Why a transaction of a cycle comes before the next one. It is empty for other operations.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub because: String,
+    /// The nodes that the request has passed, in words. It is empty if that is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub path: String,
 }
 
 impl EvidenceItem {
@@ -72,6 +79,7 @@ impl EvidenceItem {
             part,
             name: String::new(),
             because: String::new(),
+            path: String::new(),
         }
     }
 }
@@ -84,6 +92,8 @@ pub enum Part {
     Wrong,
     /// Its response breaks another guarantee. The lines of the checker say why.
     Blamed,
+    /// It has set the expectation that the blamed response breaks.
+    Cause,
     /// It wrote the value that was answered.
     Wrote,
     /// It had replaced that value before the wrong response was asked for.
@@ -116,13 +126,18 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
     let check = Check::of(history, report, window);
     let mut finding = Finding {
         check: name.unwrap_or_default().to_owned(),
-        sentence: check.reason,
+        sentence: report
+            .details
+            .get("sentence")
+            .and_then(serde_json::Value::as_str)
+            .map_or(check.reason, clean),
         at: check.at,
         until: check.until,
         node: check.node,
         allowed: Vec::new(),
         answered: String::new(),
         evidence: Vec::new(),
+        marked: Vec::new(),
         lines: check.lines,
     };
     let Some(culprit) = culprit(report) else {
@@ -134,7 +149,20 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
             .collect();
         let number = blamed(history, report).and_then(|place| window.number(place));
         let blamed = number.map(|operation| EvidenceItem::new(operation, Part::Blamed));
-        finding.evidence.extend(blamed);
+        let causes = report.origin.causes.iter().filter(|_| blamed.is_some());
+        let mut causes = causes.filter_map(|(order, part)| {
+            let place = history
+                .operations()
+                .binary_search_by_key(order, |one| one.invoked.order);
+            Some(EvidenceItem {
+                name: clean(part),
+                ..EvidenceItem::new(window.number(place.ok()?)?, Part::Cause)
+            })
+        });
+        let mut listed = Vec::from_iter(causes.by_ref().take(MOST));
+        listed.sort_by_key(|item| item.operation);
+        finding.marked = causes.map(|item| item.operation).collect();
+        finding.evidence.extend(listed.into_iter().chain(blamed));
         return Some(finding);
     };
     let mut add = |place: Option<usize>, part: Part| {
@@ -192,6 +220,7 @@ fn transaction(described: &serde_json::Value, window: &Window) -> Option<Evidenc
         part: Part::Transaction,
         name: text("name"),
         because: text("because"),
+        path: String::new(),
     })
 }
 

@@ -3,7 +3,7 @@
 //! | file | noun |
 //! |---|---|
 //! | [`operations`] | [`Operations`], the requests of clients as columns |
-//! | [`words`] | operations in words |
+//! | [`words`], `etcd_words` | operations in words |
 //! | [`registers`] | reads and writes of keys, and which values a read may return |
 //! | [`checks`] | [`Check`], the verdict of a checker with the node and the time of a failure |
 //! | [`finding`] | [`Finding`], the operations that prove a failure |
@@ -17,6 +17,7 @@
 
 pub mod checks;
 pub mod deltas;
+mod etcd_words;
 pub mod finding;
 pub mod lanes;
 mod nemesis;
@@ -259,6 +260,7 @@ impl RunDocument {
         };
         let named = self.finding.iter().flat_map(|finding| &finding.evidence);
         let mut named: Vec<u32> = named.map(|item| item.operation).collect();
+        named.extend(self.finding.iter().flat_map(|finding| &finding.marked));
         if let Some(order) = &self.order {
             order.check()?;
             named.extend(&order.sequence);

@@ -210,6 +210,25 @@ impl Operations {
         ends.max().unwrap_or(0)
     }
 
+    /// The node that an operation has asked, if it is known.
+    #[must_use]
+    pub fn node_of(&self, number: usize) -> Option<&str> {
+        self.nodes
+            .get(self.node[number] as usize)
+            .map(String::as_str)
+    }
+
+    /// The client of an operation, with its node.
+    #[must_use]
+    pub fn who(&self, number: usize) -> String {
+        let node = self.node_of(number).map(|node| format!(" on {node}"));
+        format!(
+            "client {}{}",
+            self.process[number],
+            node.unwrap_or_default()
+        )
+    }
+
     /// The operation in one line.
     #[must_use]
     pub fn say(&self, number: usize) -> String {
@@ -218,7 +237,8 @@ impl Operations {
         let answered = match (self.outcome[number], answered.as_str()) {
             (0, "") => String::new(),
             (0, answered) => format!(" → {answered}"),
-            (1, _) => " → failed".to_owned(),
+            (1, "") => " → failed".to_owned(),
+            (1, error) => format!(" → failed: {error}"),
             _ => " → unknown".to_owned(),
         };
         match asked.is_empty() {

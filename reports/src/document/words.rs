@@ -4,6 +4,8 @@
 
 use quorate_jepsen_style::history::{Operation, Outcome, Value};
 
+use super::etcd_words;
+
 /// The text with control characters as escapes, including those that change the direction of
 /// writing.
 #[must_use]
@@ -38,7 +40,9 @@ pub fn plain(value: &Value) -> String {
 #[must_use]
 pub fn asked(operation: &Operation) -> String {
     let (key, input) = (plain(&operation.key), &operation.input);
-    if let Some(said) = etcd_request(input) {
+    if let Some(said) =
+        etcd_words::request(operation.function.as_str(), input).map(|said| clean(&said))
+    {
         return said;
     }
     if let Some(steps) = steps(input) {
@@ -86,27 +90,6 @@ fn pair(operation: &Operation, input: &Value) -> Option<String> {
     }
 }
 
-/// A put or a get in a recording of the etcd API. A call with options or with a user has no words,
-/// because they would hide what decides its response.
-fn etcd_request(input: &Value) -> Option<String> {
-    let request = input.get("request")?.get("kv")?;
-    let fields = request.get("put").or_else(|| request.get("get"))?;
-    let said = match (fields.as_map()?.len(), fields.get("keys")) {
-        (1, Some(keys)) => match (plain(keys.get("key")?), keys.get("end")) {
-            (key, Some(end)) => format!("{key} to {}", plain(end)),
-            (key, None) => key,
-        },
-        (2, None) => key_value(fields)?,
-        _ => return None,
-    };
-    input.get("login").is_none().then_some(said)
-}
-
-fn key_value(fields: &Value) -> Option<String> {
-    let (key, value) = (fields.get("key")?, fields.get("value")?);
-    Some(format!("{} = {}", plain(key), plain(value)))
-}
-
 /// The response, or the reason why there is none. It is empty if the response only says that the
 /// operation took effect.
 #[must_use]
@@ -115,7 +98,12 @@ pub fn answered(operation: &Operation) -> String {
     if operation.outcome != Outcome::Ok {
         return plain(operation.error());
     }
-    if let Some(said) = etcd_request(&operation.input).and_then(|_| etcd_response(output)) {
+    if let Some(said) = operation
+        .input
+        .get("request")
+        .and_then(|_| etcd_words::response(output))
+        .map(|said| clean(&said))
+    {
         return said;
     }
     if let Some(steps) = steps(output) {
@@ -133,22 +121,6 @@ pub fn answered(operation: &Operation) -> String {
         output if *output == operation.input => String::new(),
         output => plain(output),
     }
-}
-
-/// The response to an [`etcd_request`]: the keys that a get has found, and the revision.
-fn etcd_response(output: &Value) -> Option<String> {
-    let [header, body] = output.as_list()? else {
-        return None;
-    };
-    let revision = format!("revision {}", header.get("revision")?);
-    Some(match body.get("get").map(|found| found.get("kvs")) {
-        None => revision,
-        Some(None) => format!("nothing ({revision})"),
-        Some(Some(found)) => {
-            let pairs: Option<Vec<String>> = found.as_list()?.iter().map(key_value).collect();
-            format!("{} ({revision})", pairs?.join(", "))
-        }
-    })
 }
 
 #[cfg(test)]
@@ -185,10 +157,7 @@ mod tests {
             (
                 r#"{"process":0,"type":"invoke","f":"put","value":{"request":{"kv":{"put":{"key":"a","lease":7}}}}}
                    {"process":0,"type":"ok","f":"put","value":[{"revision":2},{"put":null}]}"#,
-                (
-                    r#"{"request" {"kv" {"put" {"key" "a", "lease" 7}}}}"#,
-                    r#"[{"revision" 2} {"put" nil}]"#,
-                ),
+                ("a, lease 7", "revision 2"),
             ),
             (
                 "{:process 0 :type :invoke :f :txn :value [[:append :x 1] [:r :y nil]]}\n{:process 0 :type :ok :f :txn :value [[:append :x 1] [:r :y [2 3]]]}",

@@ -25,7 +25,7 @@ pub(super) struct Evidence<'a> {
     /// The beginning and the end of the axis.
     pub(super) span: String,
     pub(super) rows: Vec<Row>,
-    /// Whether the rows prove the failure without the lines of the checker.
+    /// Whether the rows say all that the lines of the checker say. A raw request adds nothing.
     pub(super) has_proof: bool,
     /// The time at which the right value was acknowledged, or else the moment of the failure, in
     /// per cent of the axis.
@@ -44,6 +44,8 @@ pub(super) struct Row {
     pub(super) what: String,
     /// Why a transaction comes before the one of the next row.
     pub(super) because: String,
+    /// The nodes that the request has passed.
+    pub(super) path: String,
     pub(super) operation: Option<u32>,
     pub(super) time: String,
     pub(super) bars: Vec<Segment>,
@@ -143,6 +145,9 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
         if last == Some(names(Part::Against).0) && item.part == Part::Wrong {
             group = names(Part::Against).0;
         }
+        if item.part == Part::Blamed && !has_proof {
+            group = names(Part::Wrong).0;
+        }
         let is_open = outcome == 2 || operations.took[number].is_none();
         let shown_to = if is_open { axis.to } else { *to };
         rows.push(Row {
@@ -152,13 +157,14 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
                 _ if is_cycle => "cycle",
                 _ => "",
             },
-            who: format!("client {}", operations.process[number]),
+            who: operations.who(number),
             part: match part {
                 "" => item.name.clone(),
                 part => part.to_owned(),
             },
             what: operations.say(number),
             because: item.because.clone(),
+            path: item.path.clone(),
             operation: Some(item.operation),
             time: times(document, *from, (!is_open).then_some(*to)),
             bars: axis
@@ -167,6 +173,15 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
                 .collect(),
         });
         last = Some(group);
+    }
+    if !finding.marked.is_empty() {
+        rows.push(Row {
+            what: format!(
+                "The timeline underlines {} more causes.",
+                finding.marked.len()
+            ),
+            ..Row::default()
+        });
     }
     // The head of the page says what was not recorded.
     if !near.is_empty() && document.nodes.is_some() {
@@ -217,7 +232,12 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
             .or(failed)
             .map(|at| axis.at(at)),
         lines: &finding.lines,
-        has_proof,
+        has_proof: has_proof
+            && (of(Part::Blamed).is_none()
+                || finding
+                    .lines
+                    .first()
+                    .is_some_and(|line| line.starts_with("request: "))),
         rows,
     })
 }
@@ -225,7 +245,7 @@ pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
 fn title(verdict: Verdict, finding: &Finding) -> &'static str {
     match finding.evidence.first() {
         Some(first) if !first.because.is_empty() => "These transactions form a circle",
-        Some(first) if !matches!(first.part, Part::Transaction | Part::Blamed) => {
+        Some(first) if !matches!(first.part, Part::Transaction | Part::Blamed | Part::Cause) => {
             "No order explains these responses"
         }
         _ if verdict == Verdict::Unknown => "Why the verdict is unknown",
@@ -252,7 +272,9 @@ fn names(part: Part) -> (&'static str, &'static str) {
     match part {
         Part::Wrote => ("The proof", "wrote what was read"),
         Part::Replaced => ("The proof", "had replaced it"),
-        Part::Wrong | Part::Blamed => ("The proof", "the wrong response"),
+        Part::Cause => ("What set the expectation", ""),
+        Part::Blamed => ("What broke it", "the wrong response"),
+        Part::Wrong => ("The proof", "the wrong response"),
         Part::Against => ("No valid order, whatever the others did", ""),
         Part::Before => ("An order of what came before", ""),
         Part::Open => ("Open at that moment, and no help", ""),

@@ -6,6 +6,7 @@
 //! | `circumstances` | who led and which faults were active at the moment of a failure |
 //! | `evidence` | the operations that prove a failure, on one axis of time |
 //! | `log` | log lines around a failure, with the responses of clients |
+//! | `sequence` | the messages just before a failure |
 //! | [`run`](mod@run) | the page of a run |
 //! | [`soak`](mod@soak) | the page of a soak |
 //!
@@ -18,6 +19,7 @@ mod evidence;
 mod log;
 pub mod pack;
 pub mod run;
+mod sequence;
 pub mod soak;
 
 use base64::Engine;

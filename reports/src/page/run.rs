@@ -7,6 +7,7 @@ use quorate_jepsen_style::check::Verdict;
 
 use super::evidence::{Evidence, evidence};
 use super::log::{Log, log};
+use super::sequence::{Sequence, sequence};
 use super::{CSS, PageError, pack, policy, whereabouts};
 use crate::document::{Check, Clock, RunDocument};
 use crate::run::{Counts, RunReport};
@@ -32,6 +33,7 @@ struct RunPage<'a> {
     /// The parts that were not recorded.
     missing: String,
     evidence: Option<Evidence<'a>>,
+    sequence: Option<Sequence<'a>>,
     clock: Clock,
     has_timeline: bool,
     log: Log,
@@ -65,6 +67,7 @@ pub fn run(document: &RunDocument) -> Result<String, PageError> {
             .operations
             .as_ref()
             .is_some_and(|all| !all.is_empty()),
+        sequence: sequence(document),
         clock: document.clock,
         log: log(document),
         checks: document.checks.as_ref().unwrap_or(&none),

@@ -320,3 +320,30 @@ fn a_run_passes_only_if_faults_struck_and_each_node_served_after_them() {
         );
     }
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "a test that reads its data")]
+fn every_failure_shows_its_operations_with_node_and_time() {
+    use quorate_reports::{RunDocument, page};
+    for (model, _) in passing() {
+        let failing = examples(quorate_jepsen_style::check::example(&model).unwrap())[1];
+        let events = failing.lines().enumerate().skip(1).map(|(place, line)| {
+            let mut event: serde_json::Value = serde_json::from_str(line).unwrap();
+            (event["node"], event["time"]) = ("n7".into(), (place * 1_000_000).into());
+            format!("{event}\n")
+        });
+        let (history, html) = (
+            scratch("shown.jsonl", &String::from_iter(events)),
+            scratch("shown.html", ""),
+        );
+        check(
+            &["--model", &model, "--report", html.to_str().unwrap()],
+            &history,
+        );
+        let html = std::fs::read_to_string(html).unwrap();
+        let document = RunDocument::read(&page::pack::unpack(&html).unwrap()).unwrap();
+        assert!(html.contains("Found on n7 at 0.0"), "{model}");
+        let least = document.operations.unwrap().len().min(2);
+        assert!(document.finding.unwrap().evidence.len() >= least, "{model}");
+    }
+}

@@ -64,8 +64,16 @@ pub fn judge(setup: &Setup<'_>, evidence: &Evidence) -> Judgement {
     );
     parts.insert("liveness".to_owned(), served);
 
-    let has_failed = |(_, part, _): &(_, Report, _)| part.verdict == Verdict::Fail;
-    let shown = of_clients.iter().position(has_failed).unwrap_or(0);
+    let failed = (0..of_clients.len()).filter(|it| of_clients[*it].1.verdict == Verdict::Fail);
+    let shown = failed
+        .min_by_key(|it| {
+            of_clients[*it]
+                .1
+                .origin
+                .at
+                .unwrap_or(std::time::Duration::MAX)
+        })
+        .unwrap_or(0);
     let mut history = History::default();
     for (place, (name, mut part, judged)) in of_clients.into_iter().enumerate() {
         if place == shown {
@@ -101,7 +109,7 @@ impl Judgement {
     }
 
     /// The wrong response and the operations that prove it, as a person reads them. `None` unless
-    /// the part has searched for an order.
+    /// the part names such operations.
     fn proof(&self, part: &Report) -> Option<Vec<String>> {
         let run = RunReport::judged("", &self.history, part);
         let said = text::proof(&RunDocument::new(run).judged(&self.history, part))?;

@@ -7,6 +7,7 @@ use quorate_reports::RunDocument;
 use quorate_reports::document::{Clock, Fault, LogLine};
 
 use crate::page::lanes::Lanes;
+use crate::page::traffic;
 use crate::run::Run;
 use crate::scenario::Setup;
 
@@ -58,7 +59,24 @@ pub fn document(run: &Run, setup: &Setup<'_>) -> RunDocument {
     }
     document.faults = Some(faults);
     document.nodes = Some(lanes.nodes);
-    document.log = Some(lanes.log);
+    // Each commit of SQL has several events on each node. They have no part in a failure of keys.
+    let is_of_keys = document
+        .finding
+        .as_ref()
+        .is_some_and(|it| ["history", "linearizability"].contains(&it.check.as_str()));
+    let log = lanes
+        .log
+        .into_iter()
+        .filter(|line| !is_of_keys || !line.text.starts_with("sql-"));
+    document.log = Some(log.collect());
+    let calls = run
+        .evidence
+        .history
+        .as_ref()
+        .ok()
+        .and_then(|it| Recording::of(it).ok());
+    let members = calls.unwrap_or_default().conditions.members;
+    traffic::add(&mut document, &run.transcript.recording.lines, &members);
     let never = setup
         .options
         .strikes()

@@ -11,8 +11,8 @@ use quorate_reports::document::{Component, Fault, Impairment, LogLine, Node, Rol
 /// Events that end an impairment of a disk, a clock or a processor.
 const OVER: [&str; 3] = ["disk-over", "clock-over", "machine-over"];
 
-/// Nodes count from 1; the machine of the clients has a number that no node gets.
-const NODES: std::ops::Range<u16> = 1..200;
+/// Nodes count from 1; the machines of the clients have numbers that no node gets.
+const NODES: std::ops::Range<u16> = 1..100;
 
 /// Faults of no single machine that a trace shows only when they begin.
 const OF_THE_WORLD: [&str; 3] = ["domain-lost", "stranger-comes", "liar-comes"];
@@ -46,15 +46,15 @@ pub struct Lanes {
 }
 
 /// A line of a trace: `12.345678901 678 n1 led Led { term: 2 }`.
-struct Event<'a> {
-    at: u64,
-    place: &'a str,
-    kind: &'a str,
-    detail: &'a str,
+pub(super) struct Event<'a> {
+    pub(super) at: u64,
+    pub(super) place: &'a str,
+    pub(super) kind: &'a str,
+    pub(super) detail: &'a str,
 }
 
 impl<'a> Event<'a> {
-    fn of(line: &'a str) -> Option<Self> {
+    pub(super) fn of(line: &'a str) -> Option<Self> {
         let mut rest = line;
         let mut word = || {
             let (word, after) = rest.trim_start().split_once(' ')?;
@@ -83,7 +83,7 @@ impl<'a> Event<'a> {
     }
 
     /// The number behind a name in the detail.
-    fn number(&self, name: &str) -> Option<u64> {
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
         let (_, rest) = self.detail.split_once(&format!("{name}: "))?;
         let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next()?;
         digits.parse().ok()

@@ -241,7 +241,7 @@ fn page_of_a_stale_read() {
 }
 
 /// Checks the page of the first run of a scenario in which the history shows a planted bug.
-fn assert_bug_is_explained(name: &str, bug: &str, what: &str) {
+fn assert_bug_is_explained(name: &str, bug: &str, what: &str, cause: &str) -> RunDocument {
     let mut scenario = catalog::find(name).expect("it is in the catalog").clone();
     scenario.bug = Some(bug.to_owned());
     (scenario.time.faults, scenario.time.healed) = (Duration::from_secs(6), Duration::ZERO);
@@ -255,17 +255,76 @@ fn assert_bug_is_explained(name: &str, bug: &str, what: &str) {
     let node = origin.node.as_ref().expect("a call has a node");
     let page = document(&found, &setup);
     let evidence = assert_explained(&page, "history", what);
-    assert!(evidence.contains(&format!("on {node} at ")), "{evidence}");
+    for part in [
+        &format!("on {node} at "),
+        &format!("client → {node} ("),
+        cause,
+    ] {
+        assert!(evidence.contains(part), "{part:?} is not in {evidence}");
+    }
+    assert!(section(&html(&page), "messages").contains("wrong response"));
+    page
+}
+
+#[test]
+fn page_of_the_first_run_of_the_readme_has_the_writes_in_words() {
+    let page = assert_bug_is_explained(
+        "swarm",
+        "put.create-revision-moves",
+        "create",
+        "<small>created ",
+    );
+    let operations = page.operations.expect("they were recorded");
+    for said in (1..operations.len()).map(|number| operations.say(number)) {
+        assert!(!said.contains("{\""), "{said}");
+    }
+    assert!(page.nodes.iter().flatten().all(|node| node.name != "n199"));
+}
+
+#[test]
+fn path_of_a_write_leads_from_a_spare_to_the_leader() {
+    let setup = setup("spares", 1);
+    let mut run = run(&setup, Keep::All);
+    let puts = Vec::from_iter(
+        run.history
+            .clients()
+            .filter(|it| it.function == "put" && it.is_ok())
+            .cloned(),
+    );
+    let mut paths = puts.chunks(12).flat_map(|puts| {
+        run.judged = Report::fail("planted")
+            .blaming(&puts[0])
+            .citing(puts, "wrote");
+        document(&run, &setup)
+            .finding
+            .expect("it has failed")
+            .evidence
+    });
+    assert!(paths.any(|item| {
+        ["(spare) → ", ", Put at ", "(leader, "]
+            .iter()
+            .all(|part| item.path.contains(part))
+    }));
 }
 
 #[test]
 fn page_of_a_lease_that_ends_early() {
-    assert_bug_is_explained("leases", "lease.renewal-ignored", "has to live until");
+    assert_bug_is_explained(
+        "leases",
+        "lease.renewal-ignored",
+        "has to live until",
+        "renewed the lease",
+    );
 }
 
 #[test]
 fn page_of_a_lock_with_two_owners() {
-    assert_bug_is_explained("locks", "lock.waits-for-one-only", "the owner of the lock");
+    assert_bug_is_explained(
+        "locks",
+        "lock.waits-for-one-only",
+        "the owner of the lock",
+        "<small>created ",
+    );
 }
 
 #[test]
@@ -274,6 +333,7 @@ fn page_of_a_watcher_that_gets_a_wrong_change() {
         "watches",
         "watch.starts-in-the-past",
         "the events of watcher",
+        "What set the expectation",
     );
 }
 

@@ -105,6 +105,8 @@ impl fmt::Display for Place {
 pub enum Detail {
     /// A length, a count or a digest. This is cheap enough for every message.
     Number(u64),
+    /// A number with a word for readers. Only the number enters the digest.
+    Labelled(u64, &'static str),
     /// Any text.
     Text(String),
 }
@@ -113,6 +115,7 @@ impl fmt::Display for Detail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
+            Self::Labelled(number, label) => write!(f, "{number} {label}"),
             Self::Text(text) => f.write_str(text),
         }
     }
@@ -191,7 +194,7 @@ impl Trace {
         digest.number(place.number());
         digest.update(kind.as_bytes());
         match &detail {
-            Detail::Number(number) => digest.number(*number),
+            Detail::Number(number) | Detail::Labelled(number, _) => digest.number(*number),
             Detail::Text(text) => digest.update(text.as_bytes()),
         }
         if let Keep::Last(count) = inner.keep

@@ -15,7 +15,7 @@ impl Invariant for RemovedRefused {
 
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
-            Event::CallAccepted { node } if seen.ledger.refuses(seen.host, node) => {
+            Event::CallAccepted { node, .. } if seen.ledger.refuses(seen.host, node) => {
                 Err(Violation::RemovedServed {
                     host: seen.host,
                     node,
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn call_of_a_removed_member_is_seen_where_the_removal_was_known() {
-        let accepted = |host, node| (host, Event::CallAccepted { node });
+        let accepted = |host, node| (host, Event::CallAccepted { node, method: "" });
         let refused = (1, Event::RemovedNodeRefused { node: 9 });
         let good = [
             accepted(1, 9),

@@ -98,8 +98,8 @@ pub struct AccessControl {
     services: Services,
     etcd: Arc<dyn Handler>,
     highest_index: HighestIndex,
-    /// Called for each authorized call of a member.
-    accepted: fn(NodeId),
+    /// Called with the path of each authorized call of a member.
+    accepted: fn(NodeId, &str),
     /// The memory of each member's messages, over all its connections. A member that uses up its
     /// own budget takes nothing from the others.
     budgets: Mutex<BTreeMap<NodeId, Arc<Limits>>>,
@@ -113,7 +113,7 @@ impl AccessControl {
         view: SharedView,
         services: Services,
         etcd: Arc<dyn Handler>,
-        accepted: fn(NodeId),
+        accepted: fn(NodeId, &str),
     ) -> Self {
         Self {
             view,
@@ -187,7 +187,7 @@ impl AccessControl {
                 identity.node
             }
         };
-        (self.accepted)(node);
+        (self.accepted)(node, request.uri().path());
         let service = match request.uri().path() {
             path if path.starts_with("/quorate.peer.") => &self.services.raft,
             path if path.starts_with(OWN_SERVICES) => &self.services.membership,
@@ -390,7 +390,7 @@ mod tests {
             join: Box::new(Unused),
         };
         let view = SharedView::new(behind());
-        let access = AccessControl::new(view, services, Arc::new(Unused), |_| ());
+        let access = AccessControl::new(view, services, Arc::new(Unused), |_, _| ());
         let budget = access.budget(NodeId(1));
         assert!(Arc::ptr_eq(&budget, &access.budget(NodeId(1))));
         drop(access.budget(NodeId(2)));

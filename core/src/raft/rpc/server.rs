@@ -307,7 +307,14 @@ impl PeerService {
                 if !Arc::ptr_eq(&view.get(), &at_first) {
                     return Err(Status::aborted("the members have changed: ask anew"));
                 }
-                runtime::observe(|| Event::CallAccepted { node: sender.0 });
+                runtime::observe(|| Event::CallAccepted {
+                    node: sender.0,
+                    method: if message.entries.is_empty() {
+                        "heartbeat"
+                    } else {
+                        "Append"
+                    },
+                });
                 let response = service.append_one(sender, message).await?;
                 Ok(Some((response, appends)))
             }

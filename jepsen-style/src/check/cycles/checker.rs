@@ -57,7 +57,24 @@ fn check(history: &History, dialect: Dialect, level: IsolationLevel) -> Report {
         steps.any(|step| matches!(step.kind, MicroKind::ReadList | MicroKind::ReadValue));
     let report = report(&findings, level, &converted);
     match searched {
-        _ if report.verdict == Verdict::Fail => report,
+        _ if report.verdict == Verdict::Fail => {
+            // The anomaly is complete when the last of its transactions ends. None is wrong alone.
+            let named = report.details["transactions"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            let named = named.filter_map(|one| {
+                history
+                    .operations()
+                    .get(one["operation"].as_u64()? as usize)
+            });
+            let Some(last) = named.max_by_key(|one| one.returned()) else {
+                return report;
+            };
+            let mut report = report.blaming(last);
+            report.origin.invocation = None;
+            report
+        }
         Err(passed) => Report::unknown(passed.to_string()),
         Ok(()) if !has_read => Report::unknown("no transaction with a read has committed"),
         Ok(()) => report.counting(history.clients()),

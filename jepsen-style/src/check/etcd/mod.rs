@@ -20,6 +20,7 @@
 //! | `rights` | the right that each call requires |
 //! | `registers` | [`Registers`]: the second judge, which trusts no revision |
 //! | `order` | the order of the operations with the keys of the model, for pages |
+//! | `causes` | the calls that set the expectation of a wrong call |
 //! | `words` | differences as text |
 //! | `tests` | good and bad recordings, made by hand |
 //!
@@ -28,6 +29,7 @@
 
 mod alarms;
 mod bounds;
+mod causes;
 mod keyspace;
 mod kv;
 mod leases;
@@ -87,6 +89,11 @@ impl Checker for EtcdApi {
                     .and_then(serde_json::Value::as_u64);
                 let wrong = place.and_then(|place| history.clients().nth(place as usize));
                 report.origin.invocation = wrong.map(|wrong| wrong.invoked.order);
+                let cited = report.details.remove("causes").unwrap_or_default();
+                let cited: Vec<(usize, String)> = serde_json::from_value(cited).unwrap_or_default();
+                for (call, part) in cited {
+                    report = report.citing(history.clients().nth(call + 1), &part);
+                }
                 report.counting(history.clients().skip(1))
             }
             Err(reason) => {
@@ -130,12 +137,20 @@ impl Recording {
             .chain(outlived)
             .min_by_key(|wrong| wrong.at);
         let (last, told) = (judge.keys.last(), judge.bounds.told.before(Time::MAX));
+        let causes = first
+            .as_ref()
+            .map(|wrong| causes::Causes::of(&judge, wrong));
+        let (cited, sentence) = causes
+            .map(|it| (Vec::from_iter(it.cited), it.sentence))
+            .unwrap_or_default();
         let report = match first {
             Some(Wrong { call, at, text }) => Report::fail(format!("{}: {text}", self.calls[call]))
                 .with_evidence(self.calls[call].lines())
                 .at(Duration::from_nanos(at))
                 .on(&self.calls[call].node)
                 .with("operation", call + 1)
+                .with("causes", words::json(&cited))
+                .with("sentence", sentence)
                 .with("nanoseconds", at),
             None if told > last => Report::unknown(format!(
                 "no client has seen revision {}, so the responses up to revision {told} are not judged",

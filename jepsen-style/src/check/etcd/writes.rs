@@ -142,6 +142,21 @@ fn open(call: &Call) -> Vec<Open<'_>> {
     ops.into_iter().map(|op| Open { call, op }).collect()
 }
 
+/// Whether a call fits a replayed revision that no response names.
+pub(super) fn may_have_made(judge: &Judge<'_>, call: &Call, revision: i64) -> bool {
+    let gives_it = |open: &Open<'_>| {
+        let (_, effect) = judge.keys.perform(&open.op, revision - 1, &[]);
+        effect
+            .events
+            .iter()
+            .eq(judge.keys.events(revision, revision))
+    };
+    judge.conditions.revision < revision
+        && revision <= judge.keys.last()
+        && judge.bounds.told.before(call.began) < revision
+        && open(call).iter().any(gives_it)
+}
+
 /// Finds a cause for the observed events of the next revision, and returns the model's events.
 fn explain(
     judge: &mut Judge<'_>,

@@ -46,12 +46,14 @@ impl Bank {
             .filter(|operation| operation.function.as_str() == "read" && operation.is_ok());
         let mut expected: Option<(i128, BTreeSet<&Value>)> = None;
         let (mut errors, mut count) = (Vec::new(), 0_u64);
+        let mut first = None;
         for read in reads {
+            first.get_or_insert(read);
             count += 1;
             let balances = match balances(read) {
                 Ok(balances) => balances,
                 Err(error) => {
-                    errors.push(error);
+                    errors.push((read, error));
                     continue;
                 }
             };
@@ -63,17 +65,19 @@ impl Bank {
             let (wanted, all) = expected
                 .get_or_insert_with(|| (self.total.map_or(total, i128::from), accounts.clone()));
             if accounts != *all {
-                errors.push(format!(
-                    "the accounts differ from those of the first read: {read}"
+                errors.push((
+                    read,
+                    format!("the accounts differ from those of the first read: {read}"),
                 ));
             } else if total != *wanted {
-                errors.push(format!(
-                    "the total is {total} and should be {wanted}: {read}"
+                errors.push((
+                    read,
+                    format!("the total is {total} and should be {wanted}: {read}"),
                 ));
             } else if self.overdraft == Overdraft::Forbidden
                 && balances.iter().any(|(_, balance)| *balance < 0)
             {
-                errors.push(format!("a balance is negative: {read}"));
+                errors.push((read, format!("a balance is negative: {read}")));
             }
         }
         let report = match errors.len() {
@@ -85,8 +89,21 @@ impl Bank {
                 Report::unknown("the accounts were read once, so no totals were compared")
             }
             0 => Report::pass(),
-            wrong => Report::fail(format!("{wrong} reads are wrong: {}", errors[0]))
-                .with_evidence(errors.into_iter().take(8)),
+            wrong => {
+                let (read, error) = &errors[0];
+                let first = first.filter(|first| first != read && self.total.is_none());
+                let overlaps = |one: &&Operation| {
+                    one.function == "transfer" && !one.precedes(read) && !read.precedes(one)
+                };
+                Report::fail(format!("{wrong} reads are wrong: {error}"))
+                    .blaming(read)
+                    .citing(first, "showed the accounts first")
+                    .citing(
+                        history.clients().filter(overlaps),
+                        "was open during the read",
+                    )
+                    .with_evidence(errors.into_iter().take(8).map(|(_, error)| error))
+            }
         };
         report.with("reads", count)
     }

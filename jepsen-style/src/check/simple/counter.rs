@@ -8,7 +8,7 @@
 
 use super::functions::Functions;
 use crate::check::{Checker, Report};
-use crate::history::{History, Outcome, Shape};
+use crate::history::{History, Operation, Outcome, Shape};
 
 /// Judges reads of one counter that started at zero.
 #[derive(Clone, Copy, Debug)]
@@ -26,12 +26,12 @@ enum Step {
 }
 
 /// A read, with its least and greatest correct response.
-struct Read {
+struct Read<'a> {
     shown: i64,
     /// No number of additions overflows it.
     least: i128,
     greatest: i128,
-    invoked: u32,
+    operation: &'a Operation,
 }
 
 const FUNCTIONS: Functions = Functions(&[
@@ -48,7 +48,7 @@ impl Checker for Counter {
 impl Counter {
     fn object(history: &History) -> Report {
         let mut steps: Vec<(u32, Step)> = Vec::new();
-        let mut reads: Vec<Read> = Vec::new();
+        let mut reads: Vec<Read<'_>> = Vec::new();
         for operation in history.clients() {
             match (
                 operation.function.as_str(),
@@ -75,7 +75,7 @@ impl Counter {
                         shown,
                         least: 0,
                         greatest: 0,
-                        invoked,
+                        operation,
                     });
                 }
                 _ => {}
@@ -83,7 +83,7 @@ impl Counter {
         }
         steps.sort_unstable();
         bound(&steps, &mut reads);
-        judge(&reads)
+        judge(history, &reads)
     }
 }
 
@@ -91,7 +91,7 @@ impl Counter {
 /// certain and the possible subtractions. An addition is certain if it returned before the read
 /// began, and possible if it began before the read returned. Subtractions are the reverse for the
 /// other bound.
-fn bound(steps: &[(u32, Step)], reads: &mut [Read]) {
+fn bound(steps: &[(u32, Step)], reads: &mut [Read<'_>]) {
     let (mut certain, mut possible) = ([0_i128; 2], [0_i128; 2]);
     for (_, step) in steps {
         match *step {
@@ -109,12 +109,12 @@ fn bound(steps: &[(u32, Step)], reads: &mut [Read]) {
     }
 }
 
-fn judge(reads: &[Read]) -> Report {
-    let wrong = |read: &&Read| !(read.least..=read.greatest).contains(&i128::from(read.shown));
-    let words = |read: &Read| {
+fn judge(history: &History, reads: &[Read<'_>]) -> Report {
+    let wrong = |read: &&Read<'_>| !(read.least..=read.greatest).contains(&i128::from(read.shown));
+    let words = |read: &Read<'_>| {
         format!(
-            "the read invoked at event {} shows {}, not a value from {} to {}",
-            read.invoked, read.shown, read.least, read.greatest
+            "the read invoked at {} shows {}, not a value from {} to {}",
+            read.operation.invoked, read.shown, read.least, read.greatest
         )
     };
     let count = reads.iter().filter(wrong).count();
@@ -124,7 +124,24 @@ fn judge(reads: &[Read]) -> Report {
         ),
         None => Report::pass(),
         Some(first) => {
-            Report::fail(words(first)).with_evidence(reads.iter().filter(wrong).take(8).map(words))
+            let before = reads
+                .iter()
+                .rfind(|read| read.operation.precedes(first.operation))
+                .map(|read| read.operation);
+            let is_between = |add: &&Operation| {
+                add.function == "add"
+                    && add.outcome != Outcome::Failed
+                    && !first.operation.precedes(add)
+                    && before.is_none_or(|before| !add.precedes(before))
+            };
+            Report::fail(words(first))
+                .blaming(first.operation)
+                .citing(before, "was the last right read")
+                .citing(
+                    history.clients().filter(is_between),
+                    "counts for the bounds",
+                )
+                .with_evidence(reads.iter().filter(wrong).take(8).map(words))
         }
     };
     report.with("reads", reads.len()).with("wrong", count)
@@ -137,7 +154,7 @@ mod tests {
     use super::super::testing::{history, ok, unknown};
     use super::*;
     use crate::check::Verdict;
-    use crate::history::{Operation, Value};
+    use crate::history::Value;
 
     /// Whether some order of the adds and this read explains the read. Adds of unknown outcome may
     /// be left out. An add that returned before the read is included, and one that began after it

@@ -131,6 +131,8 @@ fn judge(groups: &BTreeMap<Keys<'_>, Vec<Shown<'_>>>) -> Report {
         None if !has_compared => Report::unknown("no two reads have two keys in common"),
         None => Report::pass(),
         Some(first) => Report::fail(format!("{} forks: {}", forks.len(), words(first)))
+            .blaming(first.1)
+            .citing([first.0], "saw the writes in the other order")
             .with_evidence(forks.iter().take(8).map(words)),
     };
     report.with("reads", groups.values().map(Vec::len).sum::<usize>())

@@ -8,12 +8,12 @@
 //! A missing element is lost only if a client found the queue empty later and no dequeue of unknown
 //! outcome may have removed the element.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::functions::Functions;
 use crate::check::{Checker, Report};
 use crate::deadline;
-use crate::history::{History, Operation, Outcome, Shape, Value};
+use crate::history::{History, Moment, Operation, Outcome, Shape, Value};
 
 /// Judges one queue by counting.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +25,8 @@ struct Account {
     acknowledged: u64,
     attempted: u64,
     taken: u64,
-    /// The event at which the last acknowledged enqueue returned.
-    settled: u32,
+    /// When the last acknowledged enqueue returned.
+    settled: Moment,
 }
 
 const FUNCTIONS: Functions = Functions(&[
@@ -60,12 +60,12 @@ impl TotalQueue {
                         deadline::look();
                         accounts.entry(value).or_default().taken += 1;
                     }
-                    found_empty = found_empty.max(Some(operation.invoked.order));
+                    found_empty = found_empty.max(Some(operation.invoked));
                 }
                 _ => {}
             }
         }
-        judge(&accounts, found_empty, unknown_dequeues)
+        judge(history, &accounts, found_empty, unknown_dequeues)
     }
 }
 
@@ -73,17 +73,19 @@ fn enqueue(account: &mut Account, operation: &Operation) {
     account.attempted += u64::from(operation.outcome != Outcome::Failed);
     if let (true, Some(ended)) = (operation.is_ok(), operation.ended) {
         account.acknowledged += 1;
-        account.settled = account.settled.max(ended.order);
+        account.settled = account.settled.max(ended);
     }
 }
 
 fn judge(
+    history: &History,
     accounts: &BTreeMap<&Value, Account>,
-    found_empty: Option<u32>,
+    found_empty: Option<Moment>,
     unknown_dequeues: u64,
 ) -> Report {
     let (mut unexpected, mut duplicated, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lost_count, mut remaining, mut recovered) = (0_u64, 0_u64, 0_u64);
+    let mut gone = BTreeSet::new();
     for (value, account) in accounts {
         deadline::look();
         if account.taken > account.attempted {
@@ -98,10 +100,11 @@ fn judge(
         let missing = account.acknowledged.saturating_sub(account.taken);
         if missing > 0 && found_empty.is_some_and(|empty| account.settled < empty) {
             lost.push(format!(
-                "{value} was enqueued before event {} and never dequeued",
+                "{value} was enqueued at {} and never dequeued",
                 account.settled
             ));
             lost_count += missing;
+            gone.insert(*value);
         } else {
             remaining += missing;
         }
@@ -110,16 +113,42 @@ fn judge(
             .min(account.attempted)
             .saturating_sub(account.acknowledged);
     }
+    let enqueues = || history.clients().filter(|one| one.function == "enqueue");
+    let surplus = |reason: String| {
+        let values = accounts
+            .iter()
+            .filter(|(_, account)| account.taken > account.attempted);
+        let (value, _) = values
+            .min_by_key(|(_, account)| account.attempted)
+            .expect("there is a surplus");
+        let takes = |one: &&Operation| match one.function.as_str() {
+            "drain" => one.output.as_list().unwrap_or_default().contains(value),
+            function => function == "dequeue" && one.output == **value,
+        };
+        let mut takers = Vec::from_iter(history.clients().filter(|one| one.is_ok()).filter(takes));
+        let last = takers.pop().expect("the value was taken");
+        Report::fail(reason)
+            .blaming(last)
+            .citing(
+                enqueues().filter(|one| one.input == **value),
+                "offered the value",
+            )
+            .citing(takers, "had taken the value")
+    };
     let report = if !unexpected.is_empty() {
-        Report::fail(format!("{} unexpected values", unexpected.len()))
+        surplus(format!("{} unexpected values", unexpected.len()))
             .with_evidence(unexpected.into_iter().take(8))
     } else if !duplicated.is_empty() {
-        Report::fail(format!("{} duplicated values", duplicated.len()))
+        surplus(format!("{} duplicated values", duplicated.len()))
             .with_evidence(duplicated.into_iter().take(8))
     } else if lost_count > unknown_dequeues {
+        let empty = history
+            .clients()
+            .find(|one| Some(one.invoked) == found_empty);
         Report::fail(format!(
             "{lost_count} elements were lost; dequeues of unknown outcome explain at most {unknown_dequeues}"
         ))
+.blaming(empty.expect("a client has found the queue empty")).citing(enqueues().filter(|one| gone.contains(&one.input)), "enqueued a lost element")
         .with_evidence(lost.into_iter().take(8))
     } else if lost_count > 0 {
         Report::unknown(format!(

@@ -8,6 +8,8 @@
 //!
 //! A read must not show an element that was never added, or whose add failed.
 
+use std::collections::BTreeMap;
+
 use rustc_hash::FxHashMap;
 
 use super::functions::Functions;
@@ -70,17 +72,14 @@ impl SetFull {
         let mut elements = added(history);
         let unexpected = see(&reads, &mut elements);
         miss(&reads, &mut elements);
-        self.judge(elements, unexpected)
+        self.judge(history, elements, &unexpected)
     }
 }
 
 /// Collects the elements of all adds.
 fn added(history: &History) -> FxHashMap<&Value, Element> {
     let mut elements: FxHashMap<&Value, Element> = FxHashMap::default();
-    for operation in history
-        .clients()
-        .filter(|operation| operation.function.as_str() == "add")
-    {
+    for operation in adds(history) {
         let acknowledged = operation.ended.filter(|_| operation.is_ok());
         let element = elements.entry(&operation.input).or_insert(Element {
             outcome: operation.outcome,
@@ -110,7 +109,10 @@ fn earlier(one: Option<(u32, u64)>, other: Option<(u32, u64)>) -> Option<(u32, u
 }
 
 /// Records the elements that the reads show. Returns those that they should not show.
-fn see(reads: &[&Operation], elements: &mut FxHashMap<&Value, Element>) -> Vec<String> {
+fn see<'a>(
+    reads: &[&'a Operation],
+    elements: &mut FxHashMap<&Value, Element>,
+) -> Vec<(&'a Value, &'a Operation)> {
     let mut unexpected = Vec::new();
     for read in reads {
         let Some(ended) = read.ended else { continue };
@@ -121,25 +123,11 @@ fn see(reads: &[&Operation], elements: &mut FxHashMap<&Value, Element>) -> Vec<S
                     element.known = earlier(element.known, Some((ended.order, ended.nanoseconds)));
                     element.last_seen = element.last_seen.max(Some(ended.order));
                 }
-                Some(_) => unexpected.push(format!(
-                    "{value} was read, but its add failed: {}",
-                    brief(read)
-                )),
-                None => unexpected.push(format!(
-                    "{value} was read, but never added: {}",
-                    brief(read)
-                )),
+                _ => unexpected.push((value, *read)),
             }
         }
     }
     unexpected
-}
-
-fn brief(read: &Operation) -> String {
-    format!(
-        "the read of process {} invoked at event {}",
-        read.process, read.invoked.order
-    )
 }
 
 /// Records the elements that the reads should show and do not.
@@ -165,7 +153,12 @@ fn miss(reads: &[&Operation], elements: &mut FxHashMap<&Value, Element>) {
 }
 
 impl SetFull {
-    fn judge(&self, elements: FxHashMap<&Value, Element>, unexpected: Vec<String>) -> Report {
+    fn judge(
+        &self,
+        history: &History,
+        elements: FxHashMap<&Value, Element>,
+        unexpected: &[(&Value, &Operation)],
+    ) -> Report {
         let (mut lost, mut stale, mut never_read, mut stable) =
             (Vec::new(), Vec::new(), 0_u64, 0_u64);
         let mut latencies = Vec::new();
@@ -179,17 +172,11 @@ impl SetFull {
                 // No read that returned after the missing read began shows the element, so it is
                 // gone.
                 (true, Some(missed)) if element.last_seen.is_none_or(|seen| seen < missed.0) => {
-                    lost.push(format!(
-                        "{value} was known at event {} and is missing in the read invoked at event {} and in all later reads",
-                        known.0, missed.0
-                    ));
+                    lost.push((value, known.0));
                 }
                 (true, Some(missed)) => {
                     latencies.push(missed.1.saturating_sub(known.1));
-                    stale.push(format!(
-                        "{value} was known at event {} and is missing in the read invoked at event {}",
-                        known.0, missed.0
-                    ));
+                    stale.push((value, known.0));
                 }
             }
         }
@@ -199,16 +186,27 @@ impl SetFull {
             ("unexpected", unexpected.len()),
         ];
         let is_strict = self.staleness == Staleness::Forbidden;
-        let report = if !unexpected.is_empty() {
+        let report = if let Some((value, read)) = unexpected.first() {
+            let lines = unexpected.iter().map(|(value, read)| {
+                format!(
+                    "{value} was read at {}, but no add of it took effect",
+                    read.end()
+                )
+            });
             Report::fail(format!(
                 "{} unexpected elements were read",
                 unexpected.len()
             ))
-            .with_evidence(first(unexpected))
+            .blaming(read)
+            .citing(
+                adds(history).filter(|add| add.input == **value),
+                "has failed",
+            )
+            .with_evidence(lines.take(8))
         } else if !lost.is_empty() {
-            Report::fail(format!("{} elements were lost", lost.len())).with_evidence(first(lost))
+            missing(history, lost, "lost")
         } else if is_strict && !stale.is_empty() {
-            Report::fail(format!("{} elements were stale", stale.len())).with_evidence(first(stale))
+            missing(history, stale, "stale")
         } else if stable == 0 && stale.is_empty() {
             Report::unknown("no element was known before a read began")
         } else if never_read > 0 {
@@ -229,9 +227,54 @@ impl SetFull {
     }
 }
 
-/// The first lines of evidence.
-fn first(lines: Vec<String>) -> impl Iterator<Item = String> {
-    lines.into_iter().take(8)
+fn adds(history: &History) -> impl Iterator<Item = &Operation> {
+    history.clients().filter(|one| one.function == "add")
+}
+
+/// The failure for `elements`, each with the event at which it was known. It blames the first read
+/// that misses the oldest one, and counts the elements by the node that received them.
+fn missing(history: &History, elements: Vec<(&Value, u32)>, how: &str) -> Report {
+    let (oldest, known) = *elements
+        .iter()
+        .min_by_key(|(_, known)| *known)
+        .expect("one is missing");
+    let reads = || {
+        history
+            .clients()
+            .filter(|one| one.function == "read" && one.is_ok())
+    };
+    let shows = |read: &Operation| read.output.as_list().unwrap_or_default().contains(oldest);
+    let wrong = reads()
+        .find(|read| read.invoked.order > known && !shows(read))
+        .expect("a read misses it");
+    let shown = reads()
+        .filter(|read| read.precedes(wrong) && shows(read))
+        .last();
+    let elements = FxHashMap::from_iter(elements);
+    let added = Vec::from_iter(
+        adds(history)
+            .filter(|add| add.outcome != Outcome::Failed && elements.contains_key(&add.input)),
+    );
+    let mut nodes = BTreeMap::new();
+    for add in &added {
+        nodes.entry(add.node()).or_insert((0, add)).0 += 1;
+    }
+    let lines = nodes.into_iter().map(|(node, (count, first))| {
+        let node = node.map(|node| format!(" on {node}")).unwrap_or_default();
+        format!(
+            "{count} were added{node}; the first is {}, at {}",
+            first.input,
+            first.end()
+        )
+    });
+    Report::fail(format!(
+        "{} elements were {how}, and the first is {oldest}",
+        elements.len()
+    ))
+    .blaming(wrong)
+    .with_evidence(lines)
+    .citing(shown, &format!("still showed {oldest}"))
+    .citing(added, &format!("added a {how} element"))
 }
 
 #[cfg(test)]

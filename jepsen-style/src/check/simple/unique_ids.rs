@@ -25,27 +25,35 @@ impl UniqueIds {
     fn object(history: &History) -> Report {
         let mut owners: BTreeMap<&Value, &Operation> = BTreeMap::new();
         let (mut twice, mut count) = (Vec::new(), 0_u64);
+        let mut pair = None;
         let generated = history
             .clients()
             .filter(|operation| operation.function.as_str() == "generate");
         for operation in generated.filter(|operation| operation.is_ok()) {
             count += 1;
             if let Some(first) = owners.insert(&operation.output, operation) {
+                pair.get_or_insert((first, operation));
                 twice.push(format!(
-                    "{} was given to process {} at event {} and to process {} at event {}",
+                    "{} was given to process {} at {} and to process {} at {}",
                     operation.output,
                     first.process,
-                    first.invoked.order,
+                    first.end(),
                     operation.process,
-                    operation.invoked.order
+                    operation.end()
                 ));
             }
         }
-        let report = match twice.len() {
+        let report = match pair {
             _ if count == 0 => Report::unknown("no id was generated"),
-            0 => Report::pass(),
-            times => Report::fail(format!("{times} ids were generated again: {}", twice[0]))
-                .with_evidence(twice.into_iter().take(8)),
+            None => Report::pass(),
+            Some((first, again)) => Report::fail(format!(
+                "{} ids were generated again: {}",
+                twice.len(),
+                twice[0]
+            ))
+            .blaming(again)
+            .citing([first], "got the same id")
+            .with_evidence(twice.into_iter().take(8)),
         };
         report.with("ids", count)
     }

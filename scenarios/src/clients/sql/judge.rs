@@ -67,7 +67,8 @@ impl Record {
             )
         };
         let commits = commits.ok_or_else(invented)?;
-        let places = places(&self.calls, &commits)?;
+        let places = places(&self.calls, &commits)
+            .map_err(|report| report.citing([&audit.operation], "read the table of commits"))?;
         ids(&self.calls, &commits)?;
         real_time(&self.calls, &places)?;
         shadow::compare(&self.calls, &commits)
@@ -220,7 +221,9 @@ fn real_time(calls: &[Call], places: &BTreeMap<u32, usize>) -> Result<(), Report
         {
             let reason = format!("a transaction found {found} commits after {length} were known");
             let before = format!("it began after the end of {}", line(earlier));
-            return Err(blame(call, reason).with_evidence([before]));
+            return Err(blame(call, reason)
+                .citing([&earlier.operation], "knew of more commits")
+                .with_evidence([before]));
         }
     }
     Ok(())

@@ -34,13 +34,13 @@ pub(super) fn compare(calls: &[Call], commits: &[&Call]) -> Result<(), Report> {
         for call in others.remove(&place).unwrap_or_default() {
             control("BEGIN")?;
             for statement in call.statements.iter().take_while(|it| it.result.is_some()) {
-                repeat(&shadow, call, statement, place)?;
+                repeat(&shadow, call, statement, &commits[..place])?;
             }
             control("ROLLBACK")?;
         }
         if let Some(call) = commits.get(place) {
             for statement in &call.statements {
-                repeat(&shadow, call, statement, place)?;
+                repeat(&shadow, call, statement, &commits[..place])?;
             }
         }
     }
@@ -63,7 +63,7 @@ fn repeat(
     shadow: &Connection,
     call: &Call,
     statement: &Statement,
-    place: usize,
+    before: &[&Call],
 ) -> Result<(), Report> {
     let expected = query(shadow, &statement.sql).map_err(|error| match error.sqlite_error_code() {
         Some(ErrorCode::ConstraintViolation) => "SQLITE_CONSTRAINT".to_owned(),
@@ -79,12 +79,18 @@ fn repeat(
         }
         (got, _) => (format!("{got:?}"), format!("{expected:?}")),
     };
+    let (place, last) = (
+        before.len(),
+        before.iter().rev().take(3).map(|it| &it.operation),
+    );
     let reason = format!("a plain SQLite gives another result after {place} commits");
-    Err(blame(call, reason).with_evidence([
-        format!("the statement: {}", statement.sql),
-        format!("the cluster: {got:.SHOWN$}"),
-        format!("a plain SQLite: {expected:.SHOWN$}"),
-    ]))
+    Err(blame(call, reason)
+        .citing(last, "committed just before")
+        .with_evidence([
+            format!("the statement: {}", statement.sql),
+            format!("the cluster: {got:.SHOWN$}"),
+            format!("a plain SQLite: {expected:.SHOWN$}"),
+        ]))
 }
 
 pub(super) fn query(shadow: &Connection, sql: &str) -> rusqlite::Result<Rows> {
