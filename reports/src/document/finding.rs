@@ -193,10 +193,7 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         places.drain(..places.len().saturating_sub(MOST));
         places
     };
-    let cause = explanation
-        .get("cause")
-        .and_then(serde_json::Value::as_array);
-    if cause.is_some_and(|cause| !cause.is_empty()) {
+    if !spans("cause").is_empty() {
         spans("cause")
             .iter()
             .for_each(|place| add(Some(*place), Part::Against));

@@ -165,11 +165,22 @@ mod tests {
             .collect()
     }
 
+    /// Whether the graph alone refutes a consistent view, as it has to in a long history.
+    fn shows_a_cycle(dialect: Dialect, transactions: &[&str]) -> bool {
+        let report = check(
+            &concurrent(transactions),
+            dialect,
+            IsolationLevel::ConsistentView,
+        );
+        report.reason.contains("G-single")
+    }
+
     #[test]
     fn two_appends_that_no_read_shows_are_ordered_by_what_their_transactions_missed() {
         let first = r#"[["r","a",[]],["append","b",1]]"#;
         let second = r#"[["r","b",[]],["append","b",2],["append","a",1]]"#;
         assert_eq!(levels(Dialect::ListAppend, &[first, second]), "ppffffffff");
+        assert!(shows_a_cycle(Dialect::ListAppend, &[first, second]));
     }
 
     #[test]
@@ -183,6 +194,7 @@ mod tests {
         let reader = r#"[["r","a",1],["r","b",1]]"#;
         let all = [writers[0], writers[1], reader];
         assert_eq!(levels(Dialect::Register, &all), "ppffffffff");
+        assert!(shows_a_cycle(Dialect::Register, &all));
         assert_eq!(levels(Dialect::Register, &writers), "pppppppppp");
     }
 
@@ -196,6 +208,7 @@ mod tests {
             r#"[["r","c",1],["r","x",1]]"#,
         ];
         assert_eq!(levels(Dialect::Register, &all), "ppffffffff");
+        assert!(shows_a_cycle(Dialect::Register, &all));
         assert_eq!(levels(Dialect::Register, &all[..3]), "pppppppppp");
     }
 

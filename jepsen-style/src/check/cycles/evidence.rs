@@ -204,7 +204,7 @@ impl Findings {
         Verdict::Pass
     }
 
-    /// Keeps a G0 only if the findings without unknown outcomes have one too. A read proves a commit
+    /// Keeps a G0 only if committed transactions alone have one. A read proves a commit
     /// only where G1 is forbidden, so any other cycle of writes is a G1c.
     pub(super) fn with_certain_g0<E>(
         mut self,

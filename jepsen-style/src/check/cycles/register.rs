@@ -214,7 +214,7 @@ impl Inference<'_> {
                         key,
                     };
                     self.findings.add(Anomaly::Internal, evidence);
-                    // The levels that allow this still forbid cycles of write and read dependencies.
+                    // Levels that allow this still forbid cycles of write and read dependencies.
                     if let Some(writer) = source.filter(|writer| *writer != NONE) {
                         self.builder.edge(writer, EdgeKind::WriteRead, reader);
                         if last_write > Some(place) {

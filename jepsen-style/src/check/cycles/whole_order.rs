@@ -105,7 +105,7 @@ impl<'a> Observed<'a> {
         }
     }
 
-    /// Transactions that have no valid order, if there are any. The list is empty if it is too long.
+    /// Transactions that have no valid order, if there are any. A long list is left empty.
     fn contradiction(&self, level: IsolationLevel) -> Result<Option<Vec<TransactionId>>, GaveUp> {
         let all = 0..index_u32(self.transactions.len());
         let committed =

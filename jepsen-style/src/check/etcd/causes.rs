@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::recording::Call;
 use super::request::{Admin, Keys, Op, Plain, Request};
-use super::response::{KeyValue, Response};
+use super::response::{Event, KeyValue, Response};
 use super::{Judge, Wrong, writes};
 
 /// The most keys, revisions or calls of one sort that are cited.
@@ -21,7 +21,7 @@ pub(super) struct Causes<'a> {
     call: &'a Call,
     /// The place of each cited call in the recording, with its part in words.
     pub(super) cited: BTreeMap<usize, String>,
-    /// The failure in plain words, if a key has a wrong field.
+    /// The failure in plain words, if a key has a wrong field or a watcher has wrong events.
     pub(super) sentence: Option<String>,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Causes<'a> {
             wrong,
             call,
             cited: BTreeMap::new(),
-            sentence: None,
+            sentence: wrong_events(call, &wrong.text),
         };
         causes.last(MOST, "contradicts it", |other| {
             wrong.text.contains(&other.to_string())
@@ -57,7 +57,10 @@ impl<'a> Causes<'a> {
         {
             causes.rights();
         } else {
-            causes.keys();
+            // A response that is too old is wrong whatever its keys are.
+            if !causes.names(&["it shows revision"]) {
+                causes.keys();
+            }
             causes.revisions();
         }
         causes.cited.remove(&wrong.call);
@@ -121,7 +124,10 @@ impl<'a> Causes<'a> {
                 .call
                 .header()
                 .is_some_and(|header| header.revision < revision);
-            if let Some(at) = told.reached(revision).filter(|_| is_newer) {
+            if let Some(at) = told
+                .reached(revision)
+                .filter(|at| is_newer && *at < self.call.began)
+            {
                 self.last(1, &format!("was told revision {revision} first"), |call| {
                     call.ended == at || call.notices().any(|(time, _)| time == at)
                 });
@@ -283,6 +289,37 @@ impl<'a> Causes<'a> {
             !reads && subject(call).is_some_and(|name| lists || names.contains(name))
         });
     }
+}
+
+/// The reason for a wrong message of a stream, without the message and with events in words.
+fn wrong_events(call: &Call, reason: &str) -> Option<String> {
+    let (reason, _) = reason.split_once("; the message is ")?;
+    let words = |json: &str| {
+        let events: Vec<Event> = serde_json::from_str(json).ok()?;
+        let events = Vec::from_iter(
+            events
+                .iter()
+                .map(|it| format!("{} at revision {}", it.kv.key, it.kv.modified)),
+        );
+        Some(if events.is_empty() {
+            "none".to_owned()
+        } else {
+            events.join(" and ")
+        })
+    };
+    let worded = reason.split_once(": expected ").and_then(|(what, rest)| {
+        let (expected, got) = rest.split_once(", got ")?;
+        Some(format!(
+            "{what}: expected {}, got {}",
+            words(expected)?,
+            words(got)?
+        ))
+    });
+    Some(format!(
+        "a watch on {} {}",
+        call.node,
+        worded.as_deref().unwrap_or(reason)
+    ))
 }
 
 /// The user or role that a call is about.

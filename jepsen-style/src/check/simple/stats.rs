@@ -95,5 +95,6 @@ mod tests {
     fn a_function_that_never_succeeded_is_unknown() {
         let report = Stats.check(&history([failed(0, (0, 1), "read", Value::Nil)]));
         assert_eq!(report.verdict, Verdict::Unknown);
+        assert_eq!(report.reason, "these functions never succeeded: read");
     }
 }

@@ -115,8 +115,8 @@ pub struct Everywhere {
     served: BTreeSet<Process>,
 }
 
-/// Lets each client repeat `ask` until it succeeds, so that every node is asked. The generator needs
-/// a time limit, because a node may never serve.
+/// Lets each client repeat `ask` until it succeeds, so that every node is asked. The generator
+/// needs a time limit, because a node may never serve.
 pub fn everywhere(ask: Ask) -> Everywhere {
     Everywhere {
         ask,

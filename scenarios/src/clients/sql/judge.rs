@@ -341,6 +341,7 @@ mod tests {
                 |it| {
                     let read = ["r".into(), 0.into(), Value::list([7.into()])];
                     it[1].operation.output = Value::list([Value::list(read)]);
+                    it[1].operation.input = it[1].operation.output.clone();
                 },
                 "not strict",
             ),

@@ -29,7 +29,7 @@ fn what_etcd_was_seen_to_do_is_allowed_to_etcd_alone() {
         text: PROPOSAL_DROPPED.into(),
         not_sent: false,
     };
-    let story = Story::new().call(put("a", "1"), Err(dropped));
+    let story = Story::twice_written().call(put("a", "1"), Err(dropped));
     story.passes_only_for_etcd("has no code");
     let compares_only = Request::Kv(Op::Txn(Txn::default()));
     let mut story = Story::twice_written().ok(compares_only, 2, Response::Txn(true, Vec::new()));
