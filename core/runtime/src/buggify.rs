@@ -128,6 +128,12 @@ pub fn set_limits(limits: Vec<(&'static str, usize)>) {
     LIMITS.set(limits);
 }
 
+/// Replaces one limit for the rest of this thread's life, and keeps the others.
+#[cfg(feature = "buggify")]
+pub fn set_limit(name: &'static str, limit: usize) {
+    LIMITS.with_borrow_mut(|limits| limits.insert(0, (name, limit)));
+}
+
 /// The function behind [`limit!`](crate::limit).
 #[cfg(feature = "buggify")]
 #[must_use]

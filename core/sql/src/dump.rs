@@ -2,13 +2,14 @@
 
 use prost::Message as _;
 use quorate_base::proto::store::{SqlDatabase, SqlPage, SqlPiece};
+use quorate_runtime::limit;
 use rusqlite::{Connection, params};
 
 use crate::pages::PAGE_BYTES;
 use crate::store;
 
 /// The most pages in a piece. They fit one message of a snapshot.
-const PIECE_PAGES: u32 = 48;
+const PIECE_PAGES: usize = 48;
 
 /// What a dump holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,7 @@ impl Dump {
             Scope::Content => database.version,
         };
         let (page, since) = self.last.unwrap_or((0, 0));
+        let most = limit!("limit/sql.piece-pages", PIECE_PAGES);
         let bounds = params![
             database.id.cast_signed(),
             page,
@@ -83,7 +85,7 @@ impl Dump {
             newest.cast_signed(),
             database.version.cast_signed(),
             database.pages,
-            PIECE_PAGES
+            most
         ];
         let pages = statement.query_map(bounds, |row| {
             Ok(SqlPage {
@@ -97,7 +99,7 @@ impl Dump {
             databases: Vec::from_iter(self.last.is_none().then(|| database.clone())),
             pages: pages.collect::<Result<_, _>>()?,
         };
-        let full = piece.pages.get(PIECE_PAGES as usize - 1);
+        let full = piece.pages.get(most - 1);
         self.last = full.map(|last| (last.page, last.since.cast_signed()));
         self.place += usize::from(self.last.is_none());
         if scope == Scope::Content {

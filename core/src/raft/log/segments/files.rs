@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::format::{Header, Position, Record, encode_batch};
 use super::replay::{Damage, Replay, Replayed};
 use crate::ids::NodeId;
-use crate::runtime::{self, Access, Disk, File, Found, Open};
+use crate::runtime::{self, Access, Disk, File, Found, Open, limit};
 use crate::storage::file_names::{LOG_HEAD, LogFile};
 use crate::storage::sqlite::DatabaseError;
 
@@ -214,15 +214,17 @@ impl Segments {
     fn fill(&self, path: &Path, segment: u64) -> io::Result<Header> {
         let file = self.disk.open(path, Open::OrCreate)?;
         let (block, length) = (self.head.block, file.length()?);
-        let is_recycled = length / block >= LEAST_BLOCKS;
+        let least = limit!("limit/log.least-blocks", LEAST_BLOCKS as usize) as u64;
+        let most = limit!("limit/log.most-blocks", MOST_BLOCKS as usize) as u64;
+        let is_recycled = length / block >= least;
         let blocks = if is_recycled {
             length / block
         } else {
             // Segments double in size as the log grows, unless the disk is nearly full.
             let room = self.disk.free_bytes(&self.directory)? / 16 / block;
-            (LEAST_BLOCKS << self.open.lock().len().min(8)).min(room - room % LEAST_BLOCKS)
+            (least << self.open.lock().len().min(8)).min(room - room % least)
         };
-        let bytes = blocks.clamp(LEAST_BLOCKS, MOST_BLOCKS) * block;
+        let bytes = blocks.clamp(least, most) * block;
         if length > bytes {
             file.set_length(bytes)?;
         }
@@ -245,13 +247,14 @@ impl Segments {
     /// Turns the segments before `first_needed` into spares, oldest first.
     pub(super) fn retire(&self, first_needed: u64) -> Result<(), DatabaseError> {
         let mut spares = self.spares.lock();
+        let most = limit!("limit/log.spares", MOST_SPARES);
         while self.has_before(first_needed) {
             let Some((number, segment)) = self.open.lock().pop_first() else {
                 break;
             };
             let path = self.path(LogFile::Segment(number));
             // A read that is under way keeps a removed file, but would not survive its reuse.
-            let retired = if Arc::into_inner(segment).is_some() && spares.len() < MOST_SPARES {
+            let retired = if Arc::into_inner(segment).is_some() && spares.len() < most {
                 let renamed = self.disk.rename(&path, &self.path(LogFile::Spare(number)));
                 renamed.map(|()| spares.extend([number]))
             } else {

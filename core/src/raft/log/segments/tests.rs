@@ -1,4 +1,4 @@
-//! Tests on a real disk. `sim/tests/suite/log.rs` has those with a disk that fails.
+//! Tests on a real disk. `sim/src/storage` has those with a disk that fails.
 
 use std::ops::Range;
 use std::path::Path;
