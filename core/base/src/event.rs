@@ -159,6 +159,15 @@ pub enum Event {
         /// The id of the change.
         change: u64,
     },
+    /// The node has checked what its state means.
+    Audited {
+        /// Log index of the state.
+        index: u64,
+        /// What led to this state, such as "the snapshot up to".
+        after: &'static str,
+        /// The first flaw, in words.
+        flaw: Option<String>,
+    },
     /// The digest of the whole replicated state.
     Digested {
         /// Log index of the state.

@@ -10,6 +10,7 @@
 //! | `store` | the tables that hold all pages, and the commands that change them |
 //! | `pins` | keeps old pages for their readers |
 //! | `dump` | all databases in pieces, for snapshots and backups |
+//! | `integrity` | whether stored pages make a database |
 //! | `file` | a database as a plain SQLite file |
 //! | `overlay`, `vfs` | the files that SQLite sees, and the functions by which it sees them |
 //! | `session` | one client's connection |
@@ -25,6 +26,7 @@ mod error;
 pub mod file;
 mod heap;
 pub mod hrana;
+mod integrity;
 mod limits;
 mod overlay;
 mod pages;
@@ -38,6 +40,7 @@ mod vfs;
 pub use dump::{Dump, Scope, load};
 pub use error::SqlError;
 pub use heap::{THREAD_STACK_BYTES, bound_sessions};
+pub use integrity::first_flaw;
 pub use limits::Limits;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
 pub use pins::{Pin, Pins};

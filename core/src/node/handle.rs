@@ -21,7 +21,7 @@ use super::members::rotation::Rotator;
 use super::members::signing_key::SigningKey;
 use super::members::status_board::StatusBoard;
 use super::sql::SqlService;
-use crate::ids::{Identity, NodeId};
+use crate::ids::{Identity, LeaseId, NodeId};
 use crate::join::JoinLine;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{self, MemberView, SharedView};
@@ -189,6 +189,11 @@ impl NodeHandle {
     #[must_use]
     pub fn own_status(&self) -> Option<Arc<membership::Status>> {
         self.status.latest()
+    }
+
+    /// The leases whose time the leader counts. `None` if no leader responds.
+    pub fn counted_leases(&self) -> BoxFuture<'_, Option<Vec<LeaseId>>> {
+        Box::pin(async { self.leases.by_expiry().await.ok() })
     }
 
     /// Creates a token and its join line.

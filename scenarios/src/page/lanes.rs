@@ -18,9 +18,10 @@ const NODES: std::ops::Range<u16> = 1..100;
 const OF_THE_WORLD: [&str; 3] = ["domain-lost", "stranger-comes", "liar-comes"];
 
 /// Events that come with every message or every entry. They are no log lines.
-const NOISE: [&str; 11] = [
+const NOISE: [&str; 12] = [
     "applied",
     "bytes",
+    "audited",
     "digested",
     "call-accepted",
     "log-flushed",

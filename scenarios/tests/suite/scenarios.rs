@@ -25,6 +25,7 @@ const TOLD: &[&str] = &[
     "members",
     "token-issued",
     "token-used",
+    "audited",
     "digested",
     "call-accepted",
     "planned",

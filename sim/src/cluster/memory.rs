@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate::ids::NodeId;
+use quorate::ids::{LeaseId, NodeId};
 use quorate::node::NodeHandle;
 use quorate::proto::store::{Member, Role};
 use quorate::state::{Reader, StateError};
@@ -41,15 +41,26 @@ async fn difference(node: Arc<NodeHandle>) -> Option<&'static str> {
     if !node.holds_log() {
         return None;
     }
+    let leases = match node.replica().leads() {
+        true => Some(BTreeSet::from_iter(
+            node.counted_leases().await.unwrap_or_default(),
+        )),
+        false => None,
+    };
     match node.replica().readers().await {
         Ok(Some(readers)) => readers
-            .with(|reader| compare(&node, reader))
+            .with(|reader| compare(&node, leases, reader))
             .unwrap_or(Some("its state")),
         _ => Some("its state"),
     }
 }
 
-fn compare(node: &NodeHandle, database: &Reader) -> Result<Option<&'static str>, StateError> {
+/// `leases` are those whose time the node counts, if it leads.
+fn compare(
+    node: &NodeHandle,
+    leases: Option<BTreeSet<LeaseId>>,
+    database: &Reader,
+) -> Result<Option<&'static str>, StateError> {
     let (replica, view, roster) = (node.replica(), node.view().get(), database.roster()?);
     let members = roster
         .members
@@ -67,7 +78,14 @@ fn compare(node: &NodeHandle, database: &Reader) -> Result<Option<&'static str>,
     let learners = replica
         .membership()
         .map(|raft| raft.membership().learner_ids().collect());
+    let stored = database.leases()?.iter().map(|lease| lease.id).collect();
+    let own = view.members.get(&node.identity().node);
     let compared = [
+        ("its leases", leases.is_none_or(|leases| leases == stored)),
+        (
+            "its addresses",
+            own.is_some_and(|row| row.peer_addresses == node.peer_addresses()),
+        ),
         (
             "its revision",
             replica.revision() == Some(database.revisions()?.current),

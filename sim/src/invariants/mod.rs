@@ -19,6 +19,7 @@
 //! | the log is purged only up to the state | ours | `purged_behind.rs` |
 //! | logs match | Raft, figure 3, Log Matching | `log_matching.rs` |
 //! | states are equal after the same entries | the state machine is a function of the log | `states_equal.rs` |
+//! | SQL databases are intact, and memory agrees with the database | ours | `sound_state.rs` |
 //! | configurations follow each other safely | Raft, section 6 | `safe_configuration.rs` |
 //! | the member table and Raft agree on voters and standbys | ours | `roles_match.rs` |
 //! | a leader plans roles from a current member table | ours | `current_table.rs` |
@@ -57,6 +58,7 @@ mod removed_refused;
 mod revision_order;
 mod roles_match;
 mod safe_configuration;
+mod sound_state;
 mod sql_named_version;
 mod sql_one_turn;
 mod sql_same_effect;
@@ -127,6 +129,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<revision_order::RevisionOrder>::default(),
         Box::<purged_behind::PurgedBehind>::default(),
         Box::<log_matching::LogMatching>::default(),
+        Box::<sound_state::SoundState>::default(),
         Box::<states_equal::StatesEqual>::default(),
         Box::<safe_configuration::SafeConfiguration>::default(),
         Box::<roles_match::RolesMatch>::default(),
@@ -338,6 +341,7 @@ pub(crate) fn kind(event: &Event) -> &'static str {
         Event::SqlTurnTaken { .. } => "sql-turn-taken",
         Event::SqlTurnUsed { .. } => "sql-turn-used",
         Event::SqlShown { .. } => "sql-shown",
+        Event::Audited { .. } => "audited",
         Event::Digested { .. } => "digested",
         Event::RemovedNodeRefused { .. } => "removed-node-refused",
         Event::CallAccepted { .. } => "call-accepted",

@@ -271,6 +271,16 @@ pub enum Violation {
         /// For how long the lease was granted.
         ttl: Duration,
     },
+    /// A node has found a flaw in its own state.
+    #[error("sound state: after {after} entry {index}, {flaw}")]
+    Unsound {
+        /// The index of the last applied entry.
+        index: u64,
+        /// What led to this state.
+        after: &'static str,
+        /// The flaw.
+        flaw: String,
+    },
     /// A change of pages had another effect on one node than on another.
     #[error("same effect of SQL: entry {index} had other effects on {first} and {second}")]
     SqlEffectsDiffer {

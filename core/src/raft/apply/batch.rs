@@ -127,6 +127,10 @@ impl Batch {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));
                 let sql = sql_before.zip(observe::sql_version(&batch, command)?);
                 events.extend(sql.and_then(|it| observe::of_sql(entry.id, command, &response, it)));
+                // One audit is enough, because checksums give all nodes the proposer's pages.
+                if entry.awaited && sql.is_some_and(|(before, after)| before != after) {
+                    events.extend(observe::of_commit(&batch, entry.id, command)?);
+                }
             }
             let response = entry.awaited.then_some(response);
             response_bytes += response.as_ref().map_or(0, Response::weight);

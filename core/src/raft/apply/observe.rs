@@ -129,6 +129,31 @@ pub(super) fn of_sql(
     })
 }
 
+/// The audit of the database to which an entry has committed a change.
+pub(super) fn of_commit(
+    batch: &Batch<'_>,
+    id: LogId,
+    command: Option<&Command>,
+) -> Result<Option<Event>, StateError> {
+    let Some(Body::Sql(sql)) = command.and_then(|command| command.body.as_ref()) else {
+        return Ok(None);
+    };
+    Ok(Some(Event::Audited {
+        index: id.index,
+        after: "the commit of SQL in",
+        flaw: batch.sql_flaw(&sql.database)?,
+    }))
+}
+
+/// The audit of a snapshot that was just installed. A state that cannot be read has none.
+pub(super) fn of_install(state: &State) -> Option<Event> {
+    Some(Event::Audited {
+        flaw: runtime::is_observed().then(|| state.flaw())?.ok()?,
+        index: state.applied().log_id?.index,
+        after: "the snapshot up to",
+    })
+}
+
 /// The events about the state after a batch. A state that cannot be read is not compared.
 pub(super) fn of_state(state: &State, about_the_cluster: bool) -> Vec<Event> {
     let mut told = Vec::new();
@@ -140,6 +165,13 @@ pub(super) fn of_state(state: &State, about_the_cluster: bool) -> Vec<Event> {
         });
     }
     let index = state.applied().log_id.map_or(0, |id| id.index);
+    // A batch that changes alarms, rights or voters is never held.
+    if !state.is_holding()
+        && let Ok(flaw) = state.memory_flaw()
+    {
+        let after = "the batch up to";
+        told.push(Event::Audited { index, after, flaw });
+    }
     if is_compared(index)
         && let Ok(digest) = state.snapshots().digest()
     {

@@ -375,9 +375,11 @@ impl RaftStateMachine<Types> for StateMachine {
                 Content::Here(other) => copy(other, state),
             }?;
             positions.note_installed(installed);
-            Ok::<_, StateError>(())
+            Ok::<_, StateError>(observe::of_install(state))
         };
-        self.deferred.run(install).await.map_err(io::Error::other)?;
+        if let Some(audit) = self.deferred.run(install).await.map_err(io::Error::other)? {
+            runtime::observe(|| audit);
+        }
         let last = meta.last_log_id;
         fault_point!("buggify/snapshot.installed");
         runtime::observe(|| Event::Installed {

@@ -195,6 +195,17 @@ impl<'s> Batch<'s> {
         Ok(quorate_sql::store::database(self.connection, name)?)
     }
 
+    /// The first flaw in the pages of an SQL database, with the entries of this batch.
+    ///
+    /// # Errors
+    /// When the pages cannot be read. The batch can then only be dropped.
+    pub fn sql_flaw(&self, name: &str) -> Result<Option<String>, StateError> {
+        match self.sql_database(name)? {
+            Some(database) => Ok(quorate_sql::first_flaw(self.connection, &database)?),
+            None => Ok(None),
+        }
+    }
+
     /// Ends the batch and leaves its transaction open for the next one, as the module documentation
     /// explains. `weight` is added to [`State::held_weight`]. A batch that changes the cluster's
     /// tables or the users is committed instead, because these are read in many places at any time.

@@ -28,6 +28,7 @@
 //! | `snapshot_view`, `digest` | the state at one entry, read in pieces; comparing replicas |
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
+//! | `audit` | compares memory with the database, for simulators |
 //! | `sql_view` | one version of an SQL database |
 //! | `feed`, `lease_clock` | the newest changes, in memory; when leases expire |
 //! | `response`, `error` | responses, rejections, and failures of this node |
@@ -46,6 +47,7 @@
 //! process undoes a held batch, and the node replays it from the log.
 
 mod alarms;
+mod audit;
 mod auth;
 mod auth_tables;
 mod batch;
