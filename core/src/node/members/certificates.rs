@@ -17,7 +17,7 @@ use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::node::lasting_failure::LastingFailure;
 use crate::proto::join::{RenewReply, RenewRequest};
-use crate::runtime::{self, fault_point};
+use crate::runtime::{self, fault_point, limit};
 use crate::tls::client_authority::server_hosts;
 use crate::tls::client_port::ServerIdentity;
 use crate::tls::config::Credentials;
@@ -117,7 +117,8 @@ impl Certificates {
             let view = Arc::clone(&views.borrow_and_update());
             if !self.is_due(&view) {
                 backoff = BACKOFF_MIN;
-                let _ = runtime::timeout(RENEWAL_ROUND, views.changed()).await;
+                let round = limit!("limit/renewal.seconds", RENEWAL_ROUND.as_secs() as usize);
+                let _ = runtime::timeout(Duration::from_secs(round as u64), views.changed()).await;
                 continue;
             }
             match self.renew().await {

@@ -77,7 +77,10 @@ impl Streams {
                 format!("{IN_TRANSACTION}{}", random_text()),
                 idle.min(open.deadline.since(runtime::now())),
             ),
-            None => (random_text(), IDLE),
+            None => {
+                let seconds = runtime::limit!("limit/sql.idle-seconds", IDLE.as_secs() as usize);
+                (random_text(), Duration::from_secs(seconds as u64))
+            }
         };
         self.keep(Key::Baton(baton.clone()), stream, wait);
         baton
