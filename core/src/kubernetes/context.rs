@@ -25,6 +25,9 @@ use crate::state::kubernetes::Ranges;
 /// The timeout of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// How often files that have disappeared are written again.
+pub(super) const RESTORE_INTERVAL: Duration = Duration::from_secs(15);
+
 /// What a member view says about one member that has a seat.
 #[derive(Clone, Copy)]
 pub(super) struct Seated<'v> {
@@ -188,6 +191,14 @@ impl Context {
         });
         let written = written.await;
         written.map_err(|error| NeedsOperator(format!("cannot write {name}: {error}")))
+    }
+
+    /// Writes a file of the directory again if it is missing.
+    pub(super) async fn restore(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        match self.read(name)? {
+            Some(_) => Ok(()),
+            None => self.write(name, content.to_vec()).await,
+        }
     }
 
     /// Removes the files of a subdirectory that are not `wanted`. It is given `folder/name`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::context::{Context, Held, Seated};
+use super::context::{Context, Held, RESTORE_INTERVAL, Seated};
 use super::credential::Credential;
 use super::error::Error::{self, NeedsOperator, Transient};
 use super::purpose::Purpose;
@@ -42,9 +42,14 @@ fn proposed(context: &Context) -> String {
 
 pub(super) async fn run(context: Arc<Context>) {
     let began = runtime::now();
+    let mut restored = began;
     loop {
         let before = context.view();
-        let outcome = provide(&context).await;
+        let mut outcome = provide(&context).await;
+        if outcome.is_ok() && runtime::now() - restored >= RESTORE_INTERVAL {
+            outcome = restore_keys(&context).await;
+            restored = runtime::now();
+        }
         context.findings().setup_error = outcome.clone().err();
         if runtime::now() - began < SETTLING {
             context.report_start("setup", &outcome);
@@ -84,6 +89,21 @@ async fn provide(context: &Context) -> Result<(), Error> {
     let me = Seated::of(&view, context.me())
         .ok_or_else(|| Error::transient("no control plane has created the keys yet"))?;
     obtain_credentials(context, &me).await
+}
+
+/// Writes the held keys again whose files have disappeared.
+async fn restore_keys(context: &Context) -> Result<(), Error> {
+    let held = context.held();
+    for (purpose, credential) in &held.credentials {
+        let pem = credential.certificate_pem() + &credential.key_pem();
+        context.restore(&purpose.file(), pem.as_bytes()).await?;
+    }
+    if let Some(secrets) = &held.secrets {
+        let _alone = context.proposing.lock().await;
+        let message = secrets.to_message().encode_to_vec();
+        context.restore(SECRETS, &message).await?;
+    }
+    Ok(())
 }
 
 /// Whether the state has granted this seat, with any subnet.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
-use super::context::{Context, Held, OwnNode, Seated};
+use super::context::{Context, Held, OwnNode, RESTORE_INTERVAL, Seated};
 use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, problem};
 use super::error::Error;
 use super::host::{MachineChange, Network, Process, Program};
@@ -50,6 +50,8 @@ pub(super) struct Supervisor {
     seen: BTreeMap<Program, Seen>,
     processes: BTreeMap<Program, Box<dyn Process>>,
     probed: Instant,
+    /// When all files of the plan were last seen.
+    restored: Instant,
     /// The last attempt to set the network.
     network: Option<(Instant, Network)>,
     /// Whether the present containerd has responded and has the pause image.
@@ -65,6 +67,7 @@ impl Supervisor {
             seen: BTreeMap::new(),
             processes: BTreeMap::new(),
             probed: runtime::now(),
+            restored: runtime::now(),
             network: None,
             has_runtime: false,
         }
@@ -94,7 +97,7 @@ impl Supervisor {
             && old_view.tombstones == view.tombstones
             && Arc::ptr_eq(old_held, &held)
         {
-            return Ok(());
+            return self.restore_files().await;
         }
         if let Some(keys) = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref()) {
             self.plan = Arc::new(self.plan.fallback(keys.generation));
@@ -119,6 +122,17 @@ impl Supervisor {
             self.plan = Arc::new(plan);
         }
         self.planned = Some((view, held));
+        Ok(())
+    }
+
+    /// A program whose file has disappeared could never start again.
+    async fn restore_files(&mut self) -> Result<(), Error> {
+        if runtime::now() - self.restored >= RESTORE_INTERVAL {
+            for (name, content) in &self.plan.files {
+                self.context.restore(name, content.as_bytes()).await?;
+            }
+            self.restored = runtime::now();
+        }
         Ok(())
     }
 
