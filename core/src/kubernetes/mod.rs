@@ -70,7 +70,7 @@ pub struct Kubernetes {
     supervisor: Task<()>,
     end: oneshot::Sender<Ending>,
     /// The node has only a weak reference.
-    _service: Arc<dyn Service>,
+    service: Arc<KubernetesService>,
 }
 
 impl Kubernetes {
@@ -85,8 +85,9 @@ impl Kubernetes {
     ) -> Self {
         let context = Arc::new(Context::new(node, host, local));
         let shared = || Arc::clone(&context);
-        let service: Arc<dyn Service> = Arc::new(KubernetesService::new(shared()));
-        context.node.attach_kubernetes(&service);
+        let service = Arc::new(KubernetesService::new(shared()));
+        let attached: Arc<dyn Service> = service.clone();
+        context.node.attach_kubernetes(&attached);
         let weak = Arc::downgrade(&context);
         context.node.show_kubernetes(move || {
             let context = weak.upgrade();
@@ -104,7 +105,7 @@ impl Kubernetes {
             tasks,
             supervisor: runtime::spawn(Supervisor::new(shared()).run(ended)),
             end,
-            _service: service,
+            service,
             context,
         }
     }
@@ -125,6 +126,14 @@ impl Kubernetes {
             runtime::sleep(Duration::from_millis(50)).await;
         }
         Ok(())
+    }
+
+    /// Replaces the keys of the cluster, as `quorate rotate-kubernetes-keys` does.
+    ///
+    /// # Errors
+    /// Without keys or a quorum, and while a removed voter has the signing key.
+    pub fn rotate_keys(&self) -> BoxFuture<'_, Result<(), tonic::Status>> {
+        Box::pin(async { self.service.rotate().await.map(drop) })
     }
 
     /// Stops the programs. Call this before the node stops, because the API server needs it.

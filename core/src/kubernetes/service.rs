@@ -64,7 +64,8 @@ impl Service for KubernetesService {
                 }
                 "/quorate.admin.v1.Admin/Drain" => call.unary(|it| self.drain(it)).await,
                 "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
-                    call.unary(|it| self.rotate(it)).await
+                    call.unary(|_: RotateKubernetesKeysRequest| self.rotate())
+                        .await
                 }
                 _ => Err(unknown_method(path)),
             }
@@ -174,7 +175,7 @@ impl KubernetesService {
         Ok(Done { text })
     }
 
-    async fn rotate(&self, _: RotateKubernetesKeysRequest) -> Result<Done, Status> {
+    pub(super) async fn rotate(&self) -> Result<Done, Status> {
         let view = self.context.node.newest_view();
         let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
         let keys = keys.ok_or_else(|| Status::failed_precondition("Kubernetes has no keys yet"))?;
