@@ -34,6 +34,17 @@ impl CrashMode {
     }
 }
 
+/// What happens at the operation at which a fuse blows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FuseEffect {
+    /// The power goes.
+    PowerCut,
+    /// This operation fails, and later ones succeed. A write may happen all the same.
+    Error,
+    /// No file can grow from this operation on.
+    Full,
+}
+
 /// How often something happens, in parts per million of its chances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Rate(u32);

@@ -50,7 +50,8 @@ use parking_lot::Mutex;
 use quorate_vfs::Registration;
 
 pub use self::faults::{
-    CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Impairment, ImpairmentId, Rate, Reach,
+    CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, FuseEffect, Impairment, ImpairmentId, Rate,
+    Reach,
 };
 pub use self::file_image::SECTOR;
 pub use self::files::{FileLock, Mount};
@@ -167,7 +168,18 @@ impl Disk {
     /// Plans a power cut: `operations` more writes, syncs and renames succeed, and the next one
     /// fails. `None` cancels the plan.
     pub fn set_fuse(&self, operations: Option<u64>) {
-        self.inner.state.lock().fuse = operations;
+        self.inner.state.lock().fuse = operations.map(|left| (left, FuseEffect::PowerCut));
+    }
+
+    /// Like [`Self::set_fuse`], with any effect.
+    pub fn set_fuse_with(&self, operations: u64, effect: FuseEffect) {
+        self.inner.state.lock().fuse = Some((operations, effect));
+    }
+
+    /// Turns a power cut into the death of the process at that moment: the page cache is intact.
+    pub fn restart_with_cache(&self) {
+        self.inner.power.restore();
+        self.end_process();
     }
 
     /// Cuts the power now.

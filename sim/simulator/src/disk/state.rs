@@ -10,7 +10,9 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::faults::{Condition, CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, Rate};
+use super::faults::{
+    Condition, CrashMode, DiskFault, DiskFaults, DiskSpeed, Fired, FuseEffect, Rate,
+};
 use super::file_image::{Landing, SECTOR};
 use super::image::{Image, Inode};
 use super::lock::{FileLocks, WalIndex};
@@ -72,8 +74,8 @@ pub(super) struct State {
     pub(super) image: Image,
     pub(super) generation: Generation,
     pub(super) power: Arc<Power>,
-    /// How many writes, syncs and changes of names are left until the power goes.
-    pub(super) fuse: Option<u64>,
+    /// How many writes, syncs and changes of names are left until the fuse blows.
+    pub(super) fuse: Option<(u64, FuseEffect)>,
     pub(super) condition: Condition,
     /// The present faults, speed and capacity, which follow from the condition.
     faults: DiskFaults,
@@ -199,12 +201,23 @@ impl State {
 
     fn burn_fuse(&mut self) -> Result<(), Failure> {
         match &mut self.fuse {
-            Some(0) => {
+            &mut Some((0, effect)) => {
                 self.count(DiskFault::FuseBlown);
-                self.cut();
-                Err(Failure::Dead)
+                self.fuse = None;
+                match effect {
+                    FuseEffect::PowerCut => {
+                        self.cut();
+                        Err(Failure::Dead)
+                    }
+                    FuseEffect::Error => Err(Failure::Faulty),
+                    FuseEffect::Full => {
+                        let used = self.image.used();
+                        self.alter(|condition| condition.capacity = Some(used));
+                        Ok(())
+                    }
+                }
             }
-            Some(left) => {
+            Some((left, _)) => {
                 *left -= 1;
                 Ok(())
             }
@@ -280,7 +293,8 @@ impl State {
         // The write at which the power goes was already on its way. It may survive wholly or
         // partly.
         let admitted = self.burn_fuse();
-        if self.faults.write_error.fires(&mut self.rng) {
+        let is_dropped = admitted == Err(Failure::Faulty) && self.rng.random();
+        if is_dropped || self.faults.write_error.fires(&mut self.rng) {
             self.count(DiskFault::WriteError);
             return Err(Failure::Faulty);
         }
@@ -361,13 +375,16 @@ impl State {
     }
 
     pub(super) fn sync(&mut self, generation: Generation, inode: Inode) -> Result<(), Failure> {
-        self.admit(generation, Operation::Sync)?;
+        let is_blown = match self.admit(generation, Operation::Sync) {
+            Err(Failure::Faulty) => true,
+            admitted => admitted.map(|()| false)?,
+        };
         self.used.syncs += 1;
         if self.faults.ignored_sync.fires(&mut self.rng) {
             self.count(DiskFault::IgnoredSync);
             return Ok(());
         }
-        let fails = self.faults.sync_error.fires(&mut self.rng);
+        let fails = is_blown || self.faults.sync_error.fires(&mut self.rng);
         let file = self.image.file_mut(inode).ok_or(Failure::Missing)?;
         let kib = file.unsynced_bytes().div_ceil(1024);
         self.owed += self.speed.per_kib * u32::try_from(kib).unwrap_or(u32::MAX);
