@@ -13,6 +13,7 @@
 //! | `cluster/` | a handle on a cluster of real nodes |
 //! | `liveness.rs` | whether a cluster has converged, or the first reason why not |
 //! | `progress.rs` | the rule that nodes serve whenever a quorum is able to |
+//! | `storage/` | the log and the state without a cluster, cut at every operation of the disk |
 //! | `prelude.rs` | what most tests of clusters import |
 
 pub mod cluster;
@@ -23,6 +24,7 @@ pub mod liveness;
 pub mod options;
 pub mod prelude;
 pub mod progress;
+pub mod storage;
 pub mod world;
 
 pub use quorate_simulator::{

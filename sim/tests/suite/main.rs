@@ -3,7 +3,7 @@
 //!
 //! Most tests run over both engines. `cluster`, `members`, `leases`, `watches`, `faults`,
 //! `timing`, `leaderless`, `intruders` and `damage` test whole clusters. `determinism`
-//! repeats runs. `failed_sync` tests the databases of a node on a disk whose fsync fails.
+//! repeats runs. `storage` tests the log and the state without a cluster.
 //! `kubernetes` tests the supervisor of Kubernetes.
 //! `upgrade` restarts the nodes in turn, with mixed feature levels.
 
@@ -32,14 +32,13 @@ macro_rules! over_both_engines {
 mod cluster;
 mod damage;
 mod determinism;
-mod failed_sync;
 mod faults;
 mod intruders;
 mod kubernetes;
 mod leaderless;
 mod leases;
-mod log;
 mod members;
+mod storage;
 mod timing;
 mod upgrade;
 mod watches;

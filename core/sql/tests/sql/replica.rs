@@ -34,28 +34,20 @@ impl Pages for View {
 }
 
 impl Replica {
-    /// Creates the tables and the database, durably.
-    pub(crate) fn create(connection: Connection) -> Self {
-        let mark = "CREATE TABLE mark (applied, points); INSERT INTO mark VALUES (0, 0)";
+    /// Creates the tables and the database.
+    pub(crate) fn in_memory() -> Self {
+        let connection = Connection::open_in_memory().unwrap();
+        let mark = "CREATE TABLE mark (applied); INSERT INTO mark VALUES (0)";
         connection.execute_batch(quorate_sql::tables!("")).unwrap();
         connection.execute_batch(mark).unwrap();
-        let replica = Self::open(connection);
-        let create = Action::Create(SqlCreate::default());
-        replica.apply(create).unwrap().unwrap();
-        replica.make_durable().unwrap();
-        replica
-    }
-
-    pub(crate) fn in_memory() -> Self {
-        Self::create(Connection::open_in_memory().unwrap())
-    }
-
-    pub(crate) fn open(connection: Connection) -> Self {
-        Self {
+        let replica = Self {
             connection: Arc::new(Mutex::new(connection)),
             pins: Pins::default(),
             term: 1,
-        }
+        };
+        let create = Action::Create(SqlCreate::default());
+        replica.apply(create).unwrap().unwrap();
+        replica
     }
 
     pub(crate) fn store(&self) -> MutexGuard<'_, Connection> {
@@ -84,12 +76,6 @@ impl Replica {
         transaction.execute("UPDATE mark SET applied = ?1", [at.index])?;
         transaction.commit()?;
         Ok(outcome)
-    }
-
-    pub(crate) fn make_durable(&self) -> rusqlite::Result<()> {
-        self.store().execute_batch(
-            "PRAGMA synchronous = FULL; UPDATE mark SET points = points + 1; PRAGMA synchronous = NORMAL",
-        )
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
