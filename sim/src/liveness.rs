@@ -107,6 +107,8 @@ pub enum NotYet {
     Problem(HostId, String),
     /// The programs or the Nodes of Kubernetes are not as they should be, for this reason.
     Kubernetes(String),
+    /// This went wrong when the cluster outlived what expires.
+    Aged(String),
     /// A node is in a joint configuration.
     Joint(HostId),
     /// A node has not applied an entry that another node has applied.
@@ -150,6 +152,7 @@ impl fmt::Display for NotYet {
                 write!(f, "{one} and {other} know different members")
             }
             Self::Problem(host, why) => write!(f, "{host} does not write: {why}"),
+            Self::Aged(reason) => write!(f, "ageing: {reason}"),
             Self::Kubernetes(reason) => write!(f, "Kubernetes: {reason}"),
             Self::Joint(host) => write!(f, "{host} is in a joint configuration"),
             Self::Behind {

@@ -61,6 +61,8 @@ pub struct Options {
     pub buggify: bool,
     /// Whether each node supervises fake programs of Kubernetes.
     pub kubernetes: bool,
+    /// Whether the cluster outlives its certificates in the end.
+    pub ages: bool,
     /// Whether each node has an SQL port.
     pub sql: bool,
 }
@@ -88,6 +90,7 @@ impl Options {
             drift_per_million: 0,
             buggify: false,
             kubernetes: false,
+            ages: false,
             sql: false,
         }
     }
@@ -316,6 +319,12 @@ impl fmt::Display for Options {
         }
         if !self.round_trip.is_zero() {
             write!(f, "round-trip={:?} ", self.round_trip)?;
+        }
+        if self.kubernetes {
+            f.write_str("kubernetes=on ")?;
+        }
+        if self.ages {
+            f.write_str("ages=on ")?;
         }
         if self.sql {
             f.write_str("sql=on ")?;

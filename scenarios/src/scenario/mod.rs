@@ -217,7 +217,12 @@ impl Scenario {
         }
         options.standbys = cluster.standbys.map_or(options.standbys, usize::from);
         options.draw_distance(cluster.round_trip, cluster.sync, seed);
-        options.kubernetes = cluster.kubernetes;
+        let one_in = |runs, label| seed.labelled(label).number().is_multiple_of(runs);
+        // The new history after a disaster begins without Kubernetes and at the present time.
+        let goes_on = self.disaster.is_none();
+        options.kubernetes =
+            cluster.kubernetes || goes_on && faults.swarm && one_in(10, "kubernetes");
+        options.ages = goes_on && one_in(if options.kubernetes { 2 } else { 6 }, "ages");
         options.sql = self.sql.is_drawn(seed);
         options.domains = cluster.domains.unwrap_or(options.domains);
         options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);

@@ -99,6 +99,7 @@ pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) 
     scenario.cluster.nodes = Some(options.nodes);
     scenario.cluster.reserve = Some(options.reserve);
     scenario.cluster.domains = Some(options.domains);
+    scenario.cluster.kubernetes = options.kubernetes;
     scenario.faults = Faults {
         drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
         aimed: Some(false),
@@ -364,6 +365,7 @@ impl Shrinker {
             self.attempt(|scenario| scenario.faults.points = Some(false));
         }
         self.attempt(|scenario| scenario.disaster = None);
+        self.attempt(|scenario| scenario.cluster.kubernetes = false);
         self.attempt(|scenario| scenario.cluster.reserve = Some(0));
         while self.attempt(|scenario| scenario.workload.clients /= 2) {}
         for fewer in [1, 3] {

@@ -33,6 +33,8 @@ use crate::worlds::reached::reached;
 
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
+/// How much longer Kubernetes may take to converge. A program that hangs at its start gets so long.
+const PROGRAMS_WITHIN: Duration = Duration::from_secs(180);
 /// The machine of the clients of the etcd API. Nodes have lower numbers.
 const CLIENTS: HostId = HostId::new(200);
 /// The count of nodes that vote at the end and did not at the beginning.
@@ -106,10 +108,12 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
     let stall = cluster.finish_progress(time.progress * 2).err();
     let left = deadline.saturating_sub(cluster.world().now());
+    let programs = PROGRAMS_WITHIN * u32::from(setup.options.kubernetes);
     let converged = changed
-        .and_then(|()| cluster.converge(left))
+        .and_then(|()| cluster.converge(left + programs))
         .and_then(|()| cluster.reports_truly())
-        .and_then(|()| cluster.refuses_void_line());
+        .and_then(|()| cluster.refuses_void_line())
+        .and_then(|()| cluster.age(time.converge));
 
     let stuck = converged.err().map(|why| format!("after the heal: {why}"));
     let promoted = voters(cluster.world()).difference(&first_voters).count() as u64;

@@ -1,8 +1,9 @@
 //! Fake programs of Kubernetes.
 //!
-//! A program starts slowly. Until the heal it may also end, or hang and ignore SIGTERM. It makes a
-//! step whenever its supervisor looks at it. The API servers share one set of Nodes, and requests
-//! reach them through no network.
+//! A program starts slowly, and keeps what it has read then. Until the heal it may end, or hang and
+//! ignore SIGTERM, and a change of the machine may fail. A program makes a step whenever its
+//! supervisor looks at it. The API servers share one set of Nodes, and requests reach them through
+//! no network.
 //!
 //! These invariants hold at all times, and a broken one is a panic of the node:
 //!
@@ -14,17 +15,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use parking_lot::Mutex;
 use quorate::kubernetes::Error;
-use quorate::kubernetes::host::{Credential, Host, MachineChange, Process, Program, Request};
+use quorate::kubernetes::host::{
+    Credential, Host, MachineChange, Network, Process, Program, Request,
+};
 use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
+use super::fake_files::{Files, flag, login, read};
 use crate::host::HostId;
 
 /// The beginnings of the names of all files that a worker may have in `pki`.
@@ -41,10 +43,48 @@ pub(super) struct Fakes {
     pub(super) installed: BTreeMap<HostId, Versions>,
     pub(super) runs: BTreeMap<(HostId, Program), Run>,
     pub(super) nodes: BTreeSet<String>,
+    pub(super) hosts: BTreeMap<HostId, HostState>,
+    /// What removed members have left on their machines.
+    pub(super) leftovers: BTreeMap<HostId, String>,
     starts: u64,
 }
 
+/// What a supervisor sets on its machine beside files.
+#[derive(Default)]
+pub(super) struct HostState {
+    pub(super) network: Option<Network>,
+    /// Whether the present containerd has the pause image.
+    pub(super) has_image: bool,
+    pub(super) has_pods: bool,
+    /// Whether the node of a removed member is cleaning the machine.
+    pub(super) is_cleaning: bool,
+}
+
 impl Fakes {
+    pub(super) fn host(&mut self, host: HostId) -> &mut HostState {
+        self.hosts.entry(host).or_default()
+    }
+
+    fn change(&mut self, host: HostId, change: MachineChange, dice: u64) -> Result<(), Error> {
+        let fails = !self.is_healed && dice.is_multiple_of(8);
+        let has_kubelet = self.runs.contains_key(&(host, Program::Kubelet));
+        let state = self.host(host);
+        match change {
+            // A kubelet starts the pods again.
+            MachineChange::RemovePods => state.has_pods = has_kubelet,
+            MachineChange::RemoveNetwork => state.network = None,
+            _ if fails => return Err(Error::Transient("a tool has failed".to_owned())),
+            MachineChange::PrepareRuntime => state.has_image = true,
+            MachineChange::SetNetwork(network) => {
+                let mut subnets = BTreeSet::from_iter(network.own);
+                let are_distinct = network.routes.iter().all(|route| subnets.insert(route.0));
+                assert!(are_distinct, "two members share a pod subnet");
+                state.network = Some(network);
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the running programs by the rules of Kubernetes, and not by the node's code.
     fn assert_no_skew(&self) {
         let minors = |wanted: Program| {
@@ -83,12 +123,10 @@ pub(super) struct Run {
     /// Present after a signal that the program obeys.
     steps_to_end: Option<u64>,
     hangs: bool,
-    /// An API server's key for service accounts.
-    pub(super) accounts_key: String,
+    /// What it has read at its start.
+    pub(super) files: Files,
     /// The file in which an API server finds the removed members.
     authorization: String,
-    /// That file at its start. A member that was removed later may still have open watches.
-    pub(super) first_authorization: String,
 }
 
 impl Run {
@@ -107,25 +145,6 @@ pub(super) struct Machine {
     pub(super) running: Arc<Mutex<BTreeSet<Program>>>,
 }
 
-fn flag<'a>(arguments: &'a [String], name: &str) -> &'a str {
-    let mut values = arguments.iter().filter_map(|it| it.strip_prefix(name));
-    values
-        .find_map(|it| it.strip_prefix('='))
-        .unwrap_or_default()
-}
-
-fn read(path: &str) -> io::Result<String> {
-    let bytes = runtime::disk().read(Path::new(path))?;
-    String::from_utf8(bytes.ok_or(io::ErrorKind::NotFound)?).map_err(io::Error::other)
-}
-
-/// The embedded file that a kubeconfig has under `key`.
-fn embedded(config: &str, key: &str) -> io::Result<String> {
-    let value = config.split_once(key).and_then(|it| it.1.split('"').nth(2));
-    let bytes = BASE64.decode(value.ok_or(io::ErrorKind::InvalidData)?);
-    String::from_utf8(bytes.map_err(io::Error::other)?).map_err(io::Error::other)
-}
-
 /// Verifies the certificate of a program, and returns its end. containerd has none.
 fn verify(program: Program, arguments: &[String]) -> io::Result<Option<WallTime>> {
     let file = |name| read(flag(arguments, name));
@@ -137,10 +156,7 @@ fn verify(program: Program, arguments: &[String]) -> io::Result<Option<WallTime>
     };
     let (authority, own) = match config {
         None => (file("--client-ca-file")?, file("--tls-cert-file")?),
-        Some(config) => (
-            embedded(&config, "certificate-authority-data")?,
-            embedded(&config, "client-certificate-data")? + &embedded(&config, "client-key-data")?,
-        ),
+        Some(config) => login(&config)?,
     };
     let authority = certificates_from_pem(&authority).map_err(io::Error::other)?;
     let own = Credential::from_pem(own.as_bytes(), &authority[0]);
@@ -167,12 +183,9 @@ impl Host for Machine {
                 false => self.versions.kubelet,
             },
             steps_to_ready: 1 + runtime::random() % 20,
+            files: Files::read(arguments)?,
             ..Run::default()
         };
-        if program == Program::ApiServer {
-            run.first_authorization = read(flag(arguments, "--authorization-config"))?;
-            run.accounts_key = read(flag(arguments, "--service-account-signing-key-file"))?;
-        }
         let is_first = self.running.lock().insert(program);
         assert!(is_first, "{program} runs twice on {}", self.host);
         run.id = {
@@ -191,6 +204,8 @@ impl Host for Machine {
         // After `process`, whose drop in a panic needs the lock.
         let mut fakes = self.fakes.lock();
         fakes.runs.insert(process.key, run);
+        fakes.host(self.host).has_image &= program != Program::Containerd;
+        fakes.host(self.host).has_pods |= program == Program::Kubelet;
         fakes.assert_no_skew();
         Ok(Box::new(process))
     }
@@ -203,16 +218,8 @@ impl Host for Machine {
     }
 
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
-        if let MachineChange::SetNetwork(network) = change {
-            let others = network.routes.iter().map(|(subnet, _)| *subnet);
-            let subnets: Vec<_> = others.chain(network.own).collect();
-            let distinct: BTreeSet<_> = subnets.iter().collect();
-            assert_eq!(
-                distinct.len(),
-                subnets.len(),
-                "two members share a pod subnet"
-            );
-        }
+        let dice = runtime::random();
+        let outcome = self.fakes.lock().change(self.host, change, dice);
         if self.is_worker {
             let keys = runtime::disk().list(&self.directory.join("pki"));
             for name in keys.unwrap_or_default() {
@@ -220,7 +227,7 @@ impl Host for Machine {
                 assert!(is_own, "a worker has the key {name}");
             }
         }
-        Box::pin(std::future::ready(Ok(())))
+        Box::pin(std::future::ready(outcome))
     }
 }
 

@@ -1,18 +1,18 @@
-//! The real supervisor of Kubernetes over fake programs, and what must hold after the heal.
+//! What must hold for Kubernetes after the heal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate::kubernetes::host::Program;
-use quorate::kubernetes::{Kubernetes, Local, Pods};
 use quorate::membership::MemberView;
-use quorate::node::NodeHandle;
-use quorate::proto::store::KubernetesSettings;
+use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::KUBERNETES;
 
 use super::Cluster;
-use super::fake::{Fakes, Machine, Versions};
-use super::service::SharedOperator;
+use super::fake::{Fakes, Versions};
+use super::fake_files::{Files, read};
+use super::requests::TIMEOUT;
+use crate::disk::DiskFault;
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::liveness::NotYet;
@@ -21,41 +21,6 @@ use crate::liveness::NotYet;
 const WORKER_PROGRAMS: usize = 4;
 /// The number of programs on a control plane.
 const ALL_PROGRAMS: usize = 7;
-
-/// Starts Kubernetes beside a node.
-pub(super) fn start(node: Arc<NodeHandle>, host: HostId, operator: &SharedOperator) -> Kubernetes {
-    let fakes = Arc::clone(&operator.lock().fakes);
-    let is_worker = operator.lock().worker == Some(host);
-    let versions = fakes.lock().installed.get(&host).copied();
-    let versions = versions.unwrap_or(Versions::FIRST);
-    let local = Local {
-        directory: node.config().data_dir.join(KUBERNETES),
-        store: "unix:///pretended".to_owned(),
-        enable: Some(KubernetesSettings {
-            pod_range: "172.16.0.0/16".to_owned(),
-            service_range: "172.17.0.0/16".to_owned(),
-            ..KubernetesSettings::default()
-        }),
-        node_ip: None,
-        machine_ip: None,
-        api_port: 6443,
-        api_minor: versions.api,
-        version: format!("1.{}.0", versions.api),
-        pods: Some(Pods {
-            minor: versions.kubelet,
-            ..Pods::default()
-        }),
-    };
-    let machine = Machine {
-        host,
-        directory: local.directory.clone(),
-        is_worker,
-        versions,
-        fakes,
-        running: Arc::default(),
-    };
-    Kubernetes::start(node, Arc::new(machine), local, None)
-}
 
 impl<E: Engine> Cluster<'_, E> {
     /// Whether the machine joins as a worker.
@@ -72,8 +37,13 @@ impl<E: Engine> Cluster<'_, E> {
         fakes.lock().installed.insert(HostId::new(number), versions);
     }
 
-    /// Checks that all programs run, with the same keys, and that the Nodes are the members.
-    pub(super) fn kubernetes_converged(&self) -> Result<(), NotYet> {
+    /// Whether a removed member is cleaning this machine.
+    pub(super) fn is_cleaning(&self, host: HostId) -> bool {
+        self.operator.lock().fakes.lock().host(host).is_cleaning
+    }
+
+    /// Checks the programs, Nodes, routes and files against the members.
+    pub(super) fn kubernetes_converged(&mut self) -> Result<(), NotYet> {
         if !self.options.kubernetes {
             return Ok(());
         }
@@ -81,8 +51,52 @@ impl<E: Engine> Cluster<'_, E> {
             return Err(NotYet::Kubernetes("no node is up".to_owned()));
         };
         let fakes = Arc::clone(&self.operator.lock().fakes);
-        let checked = self.check_programs(&fakes.lock(), &first.replica().peers().view());
-        checked.map_err(NotYet::Kubernetes)
+        let view = first.replica().peers().view();
+        drop(first);
+        self.check_programs(&fakes.lock(), &view)
+            .map_err(NotYet::Kubernetes)?;
+        self.check_machines(&mut fakes.lock())
+            .map_err(NotYet::Kubernetes)?;
+        for host in self.nodes.clone() {
+            let check = check_files(&mut fakes.lock(), host, Arc::clone(&view));
+            let checked = self.world.run(host, TIMEOUT, check);
+            let checked = checked.unwrap_or_else(|| Err("the node is down".to_owned()));
+            checked.map_err(|why| NotYet::Kubernetes(format!("on {host} {why}")))?;
+        }
+        Ok(())
+    }
+
+    fn check_machines(&self, fakes: &mut Fakes) -> Result<(), String> {
+        for (host, left) in &fakes.leftovers {
+            // An error of the disk ends the removal of files.
+            let fired = self.world.machine(*host).disk().fired();
+            if !(left.starts_with('/') && fired.contains_key(&DiskFault::SyncError)) {
+                return Err(format!("a removed member has left {left} on {host}"));
+            }
+        }
+        // The routes of a machine and its own subnet are the same table everywhere.
+        let mut tables = BTreeSet::new();
+        for &host in &self.nodes {
+            let state = fakes.host(host);
+            let network = state
+                .network
+                .as_ref()
+                .ok_or(format!("{host} has no pod network"))?;
+            let routes = network
+                .routes
+                .iter()
+                .map(|(to, via)| (*to, via.to_string()));
+            let table = BTreeSet::from_iter(routes.chain(network.own.map(|own| (own, host.ip()))));
+            let is_whole = table.len() == self.nodes.len();
+            tables.insert(table);
+            if !is_whole || tables.len() > 1 {
+                return Err(format!("{host} has other routes than the members need"));
+            }
+            if !state.has_image {
+                return Err(format!("{host} lacks the pause image"));
+            }
+        }
+        Ok(())
     }
 
     fn check_programs(&self, fakes: &Fakes, view: &MemberView) -> Result<(), String> {
@@ -100,8 +114,9 @@ impl<E: Engine> Cluster<'_, E> {
             let Some(server) = fakes.runs.get(&(host, Program::ApiServer)) else {
                 continue;
             };
-            keys.insert(&server.accounts_key);
-            let denies = |group: String| server.first_authorization.contains(&group);
+            keys.insert(server.files.of("--service-account-signing-key-file"));
+            // A member that was removed after the start may still have open watches.
+            let denies = |group: String| server.files.of("--authorization-config").contains(&group);
             let mut removed = view.tombstones.keys();
             if let Some(id) = removed.find(|id| !denies(format!("member:{:016x}", id.0))) {
                 return Err(format!("{host} may serve the removed member {id}"));
@@ -118,5 +133,38 @@ impl<E: Engine> Cluster<'_, E> {
             ));
         }
         Ok(())
+    }
+}
+
+/// A task for `host` that compares its files with what its programs and its operator need.
+fn check_files(
+    fakes: &mut Fakes,
+    host: HostId,
+    view: Arc<MemberView>,
+) -> impl Future<Output = Result<(), String>> + use<> {
+    let subnet = fakes.host(host).network.as_ref().and_then(|it| it.own);
+    let runs = fakes.runs.iter().filter(|((at, _), _)| *at == host);
+    let mut readers = Vec::from_iter(runs.map(|(key, run)| (key.1.name(), run.files.clone())));
+    async move {
+        let path = |name| format!("/data/{KUBERNETES}/{name}");
+        let plugins = read(&path("net.d/10-pods.conflist")).unwrap_or_default();
+        if !subnet.is_some_and(|subnet| plugins.contains(&subnet.to_string())) {
+            return Err("pods get no addresses of its subnet".to_owned());
+        }
+        if readers.len() == ALL_PROGRAMS {
+            let configs = Files::read(&["etc/admin.conf", "etc/remote.conf"].map(path));
+            readers.push(("kubectl", configs.or(Err("a kubeconfig is missing"))?));
+            if !matches!(
+                runtime::disk().find(path("pki/secrets").as_ref()),
+                Ok(Found::File)
+            ) {
+                return Err("the keys are only in memory".to_owned());
+            }
+        }
+        let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
+        let keys = keys.ok_or("programs run without keys")?;
+        readers
+            .iter()
+            .try_for_each(|(name, files)| files.check(keys).map_err(|why| format!("{name} {why}")))
     }
 }

@@ -368,6 +368,7 @@ impl<E: Engine> Cluster<'_, E> {
         let joined = || self.inner(request.host).is_some();
         match request.what {
             Goal::Join => joined(),
+            Goal::Leave(_) if joined() && self.is_cleaning(request.host) => false,
             Goal::Leave(id) | Goal::Remove(id) => self.is_gone(id, request.host),
             Goal::Replace(id) => self.is_gone(id, request.host) && joined(),
         }

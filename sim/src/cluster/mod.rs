@@ -11,13 +11,16 @@
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
-//! `void_lines` tries lines that must admit nobody. `kubernetes` runs the supervisor over the
-//! programs of `fake`. `upgrade` makes a node count as an older one.
+//! `void_lines` tries lines that must admit nobody. `supervised` runs the supervisor over the
+//! programs of `fake`, which keep their `fake_files`, and `kubernetes` checks the result.
+//! `ageing` lets a year pass. `upgrade` makes a node count as an older one.
 //! `sql` has the SQL port and the operator's commands.
 
+mod ageing;
 mod difference;
 mod disaster;
 mod fake;
+mod fake_files;
 mod handles;
 mod intruding;
 mod isolation;
@@ -31,6 +34,7 @@ mod requests;
 mod rotation;
 mod service;
 mod sql;
+mod supervised;
 mod upgrade;
 mod view;
 mod void_lines;
@@ -127,6 +131,9 @@ impl<'world, E: Engine> Cluster<'world, E> {
     /// Plugs the machines of a cluster in, without starting them.
     pub fn plug(world: &'world mut SimulatedWorld<E>, options: Options) -> Self {
         let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
+        if options.ages {
+            quorate::runtime::buggify::set_limit("limit/renewal.seconds", 1);
+        }
         let registry: Registry = Arc::default();
         let operator: SharedOperator = Arc::default();
         operator.lock().worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));

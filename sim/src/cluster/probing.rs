@@ -172,7 +172,10 @@ impl<E: Engine> Cluster<'_, E> {
                     let node = self.inner(host).as_ref().map(Arc::downgrade);
                     let (node, sql) = (node.unwrap_or_default(), self.sql.probe(host, bound));
                     let keys = repeat(move || write_and_read(host, Weak::clone(&node), bound));
-                    let both = async { join(keys, repeat(sql)).await == (true, true) };
+                    // A worker may not use SQL.
+                    let is_worker = self.is_worker(host);
+                    let sql = async move { is_worker || repeat(sql).await };
+                    let both = async { join(keys, sql).await == (true, true) };
                     let result = self.world.spawn(host, both);
                     probing.in_flight.push((host, now + bound, result));
                 }

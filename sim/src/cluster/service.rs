@@ -24,8 +24,8 @@ use tokio::sync::Notify;
 
 use super::disaster::Rescue;
 use super::fake::Fakes;
-use super::kubernetes;
 use super::requests::TIMEOUT;
+use super::supervised::Supervised;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
 
@@ -139,15 +139,20 @@ pub(super) async fn run_service(
                 registry
                     .lock()
                     .insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
-                let supervised = settings
+                let mut supervised = settings
                     .kubernetes
-                    .then(|| kubernetes::start(node.handle(), host, &operator));
+                    .then(|| Supervised::start(node.handle(), host, &operator));
                 if host == FIRST {
                     invite(&node, &operator).await;
                 }
                 let stop = Arc::new(Notify::new());
                 operator.lock().stops.insert(host, Arc::clone(&stop));
-                match failed_or_stopped(&mut node, &stop).await {
+                let end = failed_or_stopped(&mut node, &stop);
+                let ended = match &mut supervised {
+                    Some(supervised) => supervised.until(end).await,
+                    None => end.await,
+                };
+                match ended {
                     Some(error) => show(&error),
                     None => drop(
                         registry
@@ -156,7 +161,7 @@ pub(super) async fn run_service(
                     ),
                 }
                 operator.lock().stops.remove(&host);
-                if let Some(supervised) = supervised {
+                if let Some(supervised) = &mut supervised {
                     supervised.stop(Ending::Stopped).await;
                 }
                 node.stop().await;

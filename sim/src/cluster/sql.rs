@@ -42,7 +42,7 @@ pub type Errand = Box<dyn Fn(HostId, Weak<NodeHandle>, Duration) -> BoxFuture<'s
 #[derive(Default)]
 pub(super) struct Duties {
     /// The token of the probes' database. No client holds its write turn.
-    probe_token: Option<String>,
+    pub(super) probe_token: Option<String>,
     errand: Option<Errand>,
     next_errand: Duration,
     errands: usize,

@@ -208,6 +208,7 @@ impl<E: Engine> Cluster<'_, E> {
         let wanted = self.world.observer().highest_applied();
         converged(&self.status(), wanted)?;
         self.kubernetes_converged()?;
+        self.certificates_are_fresh()?;
         for NodeStatus {
             host, keeps_log, ..
         } in self.status()

@@ -2,6 +2,7 @@
 
 use quorate::ids::NodeId;
 use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
+use quorate::runtime::Disk as _;
 use quorate::tls::ApiKey;
 use quorate_sim::cluster::{Cluster, in_cluster};
 use quorate_sim::engine::Engine;
@@ -17,13 +18,13 @@ use super::secs;
 
 over_both_engines![
     programs_return_after_a_blackout_and_a_node_goes_with_its_member,
-    certificates_are_renewed_while_their_programs_run,
+    what_expires_is_renewed_or_ends_in_its_time,
+    deleted_files_are_written_again,
     an_upgrade_that_breaks_the_rules_of_skew_starts_no_program,
     a_worker_is_refused_the_keys_and_certificates_of_the_control_plane,
 ];
 
 const WORKER: u16 = 4;
-const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
 fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
     let settled = cluster.converge(secs(120));
@@ -35,10 +36,12 @@ fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
 fn in_kubernetes<E: Engine>(story: fn(&mut Cluster<'_, E>)) {
     let options = Options {
         kubernetes: true,
+        ages: true,
+        sql: true,
         reserve: 1,
         ..Options::none(3)
     };
-    in_cluster::<E, _>(Seed::new(1), options, Keep::Last(60), |cluster| {
+    in_cluster::<E, _>(Seed::new(10), options, Keep::Last(60), |cluster| {
         assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
         cluster.heal();
         settle(cluster);
@@ -56,20 +59,34 @@ fn programs_return_after_a_blackout_and_a_node_goes_with_its_member<E: Engine>()
         let leave = MemberChange::Leave(HostId::new(WORKER));
         assert_eq!(cluster.change(&leave), Outcome::Installed);
         settle(cluster);
+        assert!(
+            cluster
+                .world()
+                .observer()
+                .told()
+                .contains_key("kubernetes-cleaned")
+        );
     });
 }
 
-/// A fake program panics when its certificate expires. The first ones end on day 335.
-fn certificates_are_renewed_while_their_programs_run<E: Engine>() {
+fn what_expires_is_renewed_or_ends_in_its_time<E: Engine>() {
     in_kubernetes::<E>(|cluster| {
-        for days in [250, 100] {
-            for host in (1..=WORKER).map(HostId::new) {
-                let machine = cluster.world().machine(host);
-                machine.clock().bump_wall(days * DAY_MILLIS);
-            }
-            cluster.advance(secs(10));
-            settle(cluster);
+        assert_eq!(cluster.probe_sql(), Ok(()));
+        assert_eq!(cluster.age(secs(30)), Ok(()));
+        cluster.assert_sound();
+        let fired = cluster.world().fired();
+        assert!(fired.contains_key("aged-sql") && fired.contains_key("aged-running"));
+    });
+}
+
+fn deleted_files_are_written_again<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        let disk = cluster.world().machine(HostId::new(2)).disk().clone();
+        for file in disk.files().iter().filter(|it| it.contains("/kubernetes/")) {
+            disk.mount().remove(file.as_ref()).expect("the disk works");
         }
+        assert!(cluster.converge(secs(0)).is_err());
+        settle(cluster);
     });
 }
 

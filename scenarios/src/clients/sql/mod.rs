@@ -91,6 +91,7 @@ impl Clients {
 
         let options = cluster.options();
         let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+        let machines = machines.filter(|host| !cluster.is_worker(*host));
         let ports = Vec::from_iter(machines.map(|host| SqlPort::of(host, TIMEOUT)));
         let world = cluster.world();
         world.plug(HOST, Arc::new(|| Box::pin(async {})));
