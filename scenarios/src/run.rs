@@ -1,19 +1,25 @@
 //! One run, from its setup to its verdict: a world performs it, and the judge reads the evidence.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_jepsen_style::check::Report;
 use quorate_jepsen_style::history::History;
 use quorate_reports::{RunReport, Verdict};
 use quorate_sim::cpu::thread_cpu_time;
+use quorate_sim::determinism::Recording;
 use quorate_sim::engine::{Madsim, Turmoil};
-use quorate_sim::trace::Keep;
+use quorate_sim::storage::{Explored, Subject};
+use quorate_sim::trace::{Detail, Keep, Place, Trace};
 
 use crate::judge::{Judgement, counts, judge};
 use crate::scenario::Setup;
 use crate::scenario::engine::EngineName;
 use crate::worlds::evidence::{Evidence, Transcript};
 use crate::worlds::{processes, simulated};
+
+/// The count of the histories of a store that runs alone.
+const HISTORIES: &str = "histories";
 
 /// The result of a run.
 #[derive(Debug, Clone)]
@@ -36,6 +42,9 @@ pub struct Run {
 /// When the harness itself is broken.
 #[must_use]
 pub fn run(setup: &Setup<'_>, keep: Keep) -> Run {
+    if let Some(store) = setup.scenario.store {
+        return run_alone(setup, store);
+    }
     let (evidence, transcript) = match setup.world {
         EngineName::Madsim => simulated::perform::<Madsim>(setup, keep),
         EngineName::Turmoil => simulated::perform::<Turmoil>(setup, keep),
@@ -44,12 +53,58 @@ pub fn run(setup: &Setup<'_>, keep: Keep) -> Run {
     Run::judge(setup, evidence, transcript)
 }
 
+/// Runs a store without a cluster. Its model is its judge, and its trace has the counts.
+fn run_alone(setup: &Setup<'_>, store: Subject) -> Run {
+    let seed = setup.seed.labelled(setup.world.name());
+    let Explored {
+        counts,
+        failure,
+        cpu,
+    } = store.explore(seed, setup.scenario.bug.as_deref());
+    let trace = Trace::new(Keep::All);
+    for (name, times) in &counts {
+        trace.record(Duration::ZERO, Place::World, name, Detail::Number(*times));
+    }
+    let histories = counts.get(HISTORIES).copied().unwrap_or(0);
+    let part = match failure {
+        Some(failure) => Report::fail(failure),
+        None if histories == 0 => Report::unknown("no history has run"),
+        None => Report::pass(),
+    };
+    let judgement = Judgement {
+        report: Report::over(BTreeMap::from([("store".to_owned(), part)])),
+        history: History::default(),
+    };
+    let evidence = Evidence {
+        told: [(HISTORIES.to_owned(), histories)].into(),
+        ..Evidence::of(Ok(History::default()), None)
+    };
+    let transcript = Transcript {
+        recording: Recording::of(&trace),
+        log: Vec::new(),
+        simulated: Duration::ZERO,
+        cpu,
+        program: None,
+    };
+    Run::of(setup, judgement, evidence, transcript)
+}
+
 impl Run {
     /// Judges what a world has left behind.
     #[must_use]
-    pub fn judge(setup: &Setup<'_>, evidence: Evidence, transcript: Transcript) -> Self {
+    pub fn judge(setup: &Setup<'_>, evidence: Evidence, mut transcript: Transcript) -> Self {
         let before = thread_cpu_time();
         let judgement = judge(setup, &evidence);
+        transcript.cpu += thread_cpu_time().saturating_sub(before);
+        Self::of(setup, judgement, evidence, transcript)
+    }
+
+    fn of(
+        setup: &Setup<'_>,
+        judgement: Judgement,
+        evidence: Evidence,
+        transcript: Transcript,
+    ) -> Self {
         let (reason, lines) = judgement.words();
         let Judgement {
             report: judged,
@@ -66,7 +121,7 @@ impl Run {
             trace_digest: transcript.recording.digest.to_string(),
             trace_events: transcript.recording.events,
             simulated_seconds: transcript.simulated.as_secs_f64(),
-            cpu_seconds: (transcript.cpu + thread_cpu_time() - before).as_secs_f64(),
+            cpu_seconds: transcript.cpu.as_secs_f64(),
             reached: evidence.faults.reached.clone(),
             ..not_run(setup, reason)
         };

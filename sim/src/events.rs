@@ -63,6 +63,7 @@ pub const EVENTS: &[(&str, Source, Frequency, &str)] = &[
     ("buggify/view.taken", Point, Step, "A node has taken a member view"),
     ("buggify/watch.history-read", Point, Routine, "A watch has read old changes"),
     ("applied", Report, Routine, "Entries were applied"),
+    ("audited", Report, Routine, "A node has checked what its state means"),
     ("call-accepted", Report, Routine, "A call of a member was accepted"),
     ("configured", Report, Step, "A configuration of voters was applied"),
     ("digested", Report, Routine, "The digest of the state was computed"),

@@ -18,6 +18,8 @@ pub static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| FILES.iter().map(pars
 
 const FILES: &[(&str, &str)] = files![
     "smoke",
+    "log-alone",
+    "pages-alone",
     "partitions",
     "flapping",
     "long-partitions",

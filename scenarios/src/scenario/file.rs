@@ -9,7 +9,7 @@ use quorate_sim::events::Source;
 use quorate_sim::faults::{Kind, Targets};
 use toml::de::{DeTable, DeValue};
 
-use super::{Effect, Expect, Listed, Parameters, Scenario, Target, names};
+use super::{Effect, Expect, Listed, Parameters, Scenario, Target, is_default, names};
 use crate::museum;
 
 /// The most machines of a cluster, with those in reserve.
@@ -112,6 +112,25 @@ impl Scenario {
         let (cluster, time, faults) = (&self.cluster, &self.time, &self.faults);
         if let Some(bug) = &self.bug {
             museum::check_compiled(bug).map_err(|reason| wrong("bug", reason))?;
+        }
+        let tables = (
+            *cluster,
+            *time,
+            self.workload.clone(),
+            self.sql.clone(),
+            faults.clone(),
+        );
+        let lists = self.listed.len()
+            + self.points.len()
+            + self.branches.len()
+            + self.needs.len()
+            + self.marks.len();
+        let is_bare = is_default(&(tables, lists, self.expect, self.disaster));
+        if self.store.is_some() && !is_bare {
+            return Err(wrong(
+                "store",
+                "runs alone in a simulator, without a cluster, clients or faults",
+            ));
         }
         // A swarm draws up to five nodes and two more machines, and at least three nodes.
         let (nodes, reserve) = if faults.swarm { (5, 2) } else { (3, 0) };

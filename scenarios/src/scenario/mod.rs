@@ -33,6 +33,7 @@ use std::time::Duration;
 use quorate_sim::cluster::Disaster;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
+use quorate_sim::storage::Subject;
 use serde::{Deserialize, Serialize};
 
 pub use self::branch::Branch;
@@ -69,6 +70,9 @@ pub struct Scenario {
     pub seed: Option<u64>,
     /// The world of a run, unless the command line names one.
     pub world: Option<EngineName>,
+    /// A store that runs alone, with a fault at every cut point: `log` or `pages`. Such a scenario
+    /// has no cluster, no clients and no faults of its own.
+    pub store: Option<Subject>,
     /// The branches of the run, such as `["4210ms@snapshot.opened:77"]`, in the order of time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub branches: Vec<Branch>,

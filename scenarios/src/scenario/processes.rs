@@ -48,6 +48,7 @@ impl Scenario {
         stand_in.check(&PROCESS_FAULTS)?;
         let cluster = &self.cluster;
         let settings = [
+            ("store", self.store.is_some()),
             ("bug", self.bug.is_some()),
             ("expect", self.expect != Expect::Convergence),
             ("disaster", self.disaster.is_some()),

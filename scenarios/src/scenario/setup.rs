@@ -77,6 +77,9 @@ impl<'a> Setup<'a> {
 impl fmt::Display for Setup<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let options = &self.options;
+        if let Some(store) = self.scenario.store {
+            return write!(f, "store={store:?}");
+        }
         if self.world != EngineName::Processes {
             return options.fmt(f);
         }

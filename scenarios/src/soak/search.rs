@@ -25,7 +25,7 @@ use crate::scenario::{Branch, Overrides, Scenario, Setup};
 use crate::worlds::disturb::AFTER_BRANCH;
 use crate::worlds::reached::THEN;
 
-/// How many of a hundred runs are branches, unless a command says otherwise.
+/// The share of branches in the work of a search, unless a command says otherwise.
 pub const BRANCH_PERCENT: u32 = 50;
 /// The most branches of one run.
 const DEEPEST: usize = 4;
@@ -38,6 +38,9 @@ pub struct Search<'a> {
     scenarios: &'a [&'a Scenario],
     schedule: Schedule,
     percent: u32,
+    /// The events of all branches and of all other runs. Unlike CPU time they repeat.
+    branched: u64,
+    fresh: u64,
     rng: SmallRng,
     corpus: Corpus,
     /// The runs of another build's corpus that were not made again yet, the rarest last.
@@ -45,7 +48,7 @@ pub struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// A search in which `percent` of a hundred runs are branches. The others come from `schedule`,
+    /// A search in which branches get `percent` of the work. The other runs come from `schedule`,
     /// which has the weights of `scenarios`. The search ends with the schedule.
     #[must_use]
     pub fn new(scenarios: &'a [&'a Scenario], schedule: Schedule, percent: u32) -> Self {
@@ -54,6 +57,8 @@ impl<'a> Search<'a> {
             rng: Seed::new(schedule.first).labelled("search").rng(),
             schedule,
             percent,
+            branched: 0,
+            fresh: 0,
             corpus: Corpus::new(),
             inherited: Vec::new(),
         }
@@ -133,8 +138,11 @@ impl<'a> Search<'a> {
 
     /// Learns from the report of a run.
     pub fn learn(&mut self, turn: &Turn, report: &RunReport) {
-        if turn.branches.is_empty() {
+        if turn.branches.is_empty() && !turn.is_inherited {
             self.schedule.charge(turn, report.cpu_seconds);
+            self.fresh += report.trace_events;
+        } else {
+            self.branched += report.trace_events;
         }
         // The branches of a failure would mostly show the same failure.
         let setup = Setup::new(self.scenarios[turn.scenario], turn.seed, turn.world);
@@ -215,7 +223,10 @@ impl Iterator for Search<'_> {
     type Item = Turn;
 
     fn next(&mut self) -> Option<Turn> {
-        if self.rng.random_range(0..100) >= self.percent {
+        let is_behind =
+            self.branched * 100 < (self.branched + self.fresh + 1) * u64::from(self.percent);
+        // Branches that abort report no work, and must not keep the schedule from ending.
+        if !is_behind || self.rng.random_ratio(1, 10) {
             return self.schedule.next();
         }
         let inherited = self.inherited.pop_if(|_| self.rng.random_bool(0.5));
@@ -260,7 +271,7 @@ mod tests {
             .by_ref()
             .take(20)
             .filter(|it| it.seed == Seed::new(7));
-        assert!(rare.filter(|it| it.branches.len() == 1).count() > 14);
+        assert!(rare.filter(|it| it.branches.len() == 1).count() > 12);
 
         let mut next = Search::new(&scenarios, schedule, 100);
         next.inherit(search.corpus(), false);

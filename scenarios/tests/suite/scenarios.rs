@@ -56,7 +56,7 @@ fn catalogue_passes(world: EngineName, seed: u64) {
         );
         let untold = TOLD
             .iter()
-            .filter(|told| !report.recoveries.contains_key(**told));
+            .filter(|told| scenario.store.is_none() && !report.recoveries.contains_key(**told));
         failures.extend(untold.map(|told| format!("no {told} in {}", report.repeat)));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));

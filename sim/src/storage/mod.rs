@@ -34,7 +34,8 @@ use crate::world::{World as _, simulate};
 pub type Counts = BTreeMap<&'static str, u64>;
 
 /// The store under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Subject {
     /// The segments of the Raft log.
     Log,

@@ -34,7 +34,8 @@ pub(crate) struct SoakArgs {
     /// alone [default: the quorate beside this program]
     #[arg(long, value_name = "NAME=PATH")]
     pub(crate) target: Option<Program>,
-    /// How many of a hundred runs are branches of earlier runs [default: 50 with --for, or else 0]
+    /// The share of the work that goes to branches of earlier runs [default: 50 with --for, or else
+    /// 0]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..100))]
     pub(crate) branches: Option<u32>,
     /// Ends the soak with the first run that does not pass.

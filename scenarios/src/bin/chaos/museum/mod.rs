@@ -31,7 +31,7 @@ pub(crate) struct Museum {
     /// The first of these seeds.
     #[arg(long, value_name = "NUMBER", default_value = "1")]
     first_seed: u64,
-    /// How many of a hundred runs are branches of earlier runs. With 0 all seeds are blind.
+    /// The share of the work that goes to branches of earlier runs. With 0 all seeds are blind.
     #[arg(long, value_name = "PERCENT", default_value_t = BRANCH_PERCENT, value_parser = clap::value_parser!(u32).range(0..100))]
     branches: u32,
     /// Cargo's profile for the copy. With soak the build takes longer, and runs are cheapest.
