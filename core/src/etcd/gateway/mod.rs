@@ -118,8 +118,8 @@ pub(super) fn request(mut request: Request) -> Result<(Request, &'static Method)
     Ok((request, method))
 }
 
-/// The headers of the gRPC call. Only a member may name a user, and it does so without the prefix:
-/// a member that forwards a request passes the client's own headers on.
+/// The headers of the gRPC call. Only a member may name a user or a log index, and it does so
+/// without the prefix: a member that forwards a request passes the client's own headers on.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
@@ -128,6 +128,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
         } else if let Some(name) = name.as_str().strip_prefix(METADATA)
             && let Ok(name) = HeaderName::from_bytes(name.as_bytes())
             && name != FORWARDED_USER
+            && name != FORWARDED_INDEX
         {
             metadata.append(name, value.clone());
         }
@@ -312,6 +313,7 @@ mod tests {
             ("authorization", "token"),
             ("grpc-metadata-hasleader", "true"),
             ("grpc-metadata-quorate-user", "root"),
+            ("grpc-metadata-quorate-index", "0"),
             ("quorate-user", "ann"),
             ("content-length", "7"),
         ];

@@ -213,6 +213,8 @@ impl Handler for ClientGateway {
         let is_served = self.record.holds_log() && (endpoint == Endpoint::Page || is_ready());
         // Each node has metrics of its own.
         if is_served || endpoint == Endpoint::Metrics {
+            // Only a spare may make a read wait for a log index.
+            request.headers_mut().remove(FORWARDED_INDEX);
             return Arc::clone(&self.api).handle(connection, request);
         }
         name_user(request.headers_mut(), &connection);
