@@ -26,7 +26,8 @@ use crate::join::JoinLine;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{self, MemberView, SharedView};
 use crate::proto::admin::{
-    Done, ManageSqlRequest, RemoveNodeRequest, RotateCaRequest, SqlReply, SqlRequest,
+    ClientCertificate, ClientCertificateRequest, Done, ManageSqlRequest, RemoveNodeRequest,
+    RotateCaRequest, SqlReply, SqlRequest,
 };
 use crate::proto::store::Token;
 use crate::raft::replica::Replica;
@@ -223,6 +224,17 @@ impl NodeHandle {
     /// the second case.
     pub fn rotate_ca(&self, request: RotateCaRequest) -> BoxFuture<'_, Result<Done, Status>> {
         Box::pin(self.rotator.rotate(request))
+    }
+
+    /// Issues a certificate for a client of the etcd API.
+    ///
+    /// # Errors
+    /// When the request is invalid, no member can sign, or the cluster does not list the result.
+    pub fn issue_client_certificate(
+        &self,
+        request: ClientCertificateRequest,
+    ) -> BoxFuture<'_, Result<ClientCertificate, Status>> {
+        Box::pin(self.client_certificates.issue(request))
     }
 
     /// Serves a request for an SQL database. The caller may name any database without its token.
