@@ -65,6 +65,20 @@ pub struct Options {
     pub ages: bool,
     /// Whether each node has an SQL port.
     pub sql: bool,
+    /// How the ports for clients are protected.
+    pub tls: Tls,
+}
+
+/// The protection of the ports for clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Tls {
+    /// Plain text.
+    Off,
+    /// Only the node shows a certificate.
+    Server,
+    /// A client of the etcd API shows one too. Its common name is the client's user.
+    Mutual,
 }
 
 impl Options {
@@ -92,6 +106,7 @@ impl Options {
             kubernetes: false,
             ages: false,
             sql: false,
+            tls: Tls::Off,
         }
     }
 
@@ -125,7 +140,7 @@ impl Options {
                 .faults
                 .extend(Self::some(&Kind::DAMAGING, 0.15, seed));
         }
-        // A jump of a clock excuses every lease and timeout of its run, so few runs have one.
+        // A jump of a clock turns off the invariant of leases for its run, so few runs have one.
         let has_jumps = seed.labelled("jumps").rng().random_bool(0.3);
         options
             .faults
@@ -325,6 +340,9 @@ impl fmt::Display for Options {
         }
         if self.ages {
             f.write_str("ages=on ")?;
+        }
+        if self.tls != Tls::Off {
+            write!(f, "tls={:?} ", self.tls)?;
         }
         if self.sql {
             f.write_str("sql=on ")?;

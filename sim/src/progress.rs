@@ -29,7 +29,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// The bound is at least this many [latencies](Conditions::latency). A failover takes about twelve,
 /// each split vote five more, and a probe through a follower seven.
-const LATENCIES: u32 = 40;
+pub const LATENCIES: u32 = 40;
 
 /// A set of machines.
 pub type Hosts = BTreeSet<HostId>;
@@ -44,7 +44,9 @@ pub struct Voters {
 }
 
 impl Voters {
-    fn have_majority_in(&self, hosts: &Hosts) -> bool {
+    /// Whether these machines have a majority of the voters.
+    #[must_use]
+    pub fn have_majority_in(&self, hosts: &Hosts) -> bool {
         2 * self.hosts.intersection(hosts).count() > self.count
     }
 }

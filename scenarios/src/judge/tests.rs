@@ -25,6 +25,7 @@ fn call(second: u64, op: Op, revision: i64, response: Response) -> Call {
         node: "n1".to_owned(),
         connection: None,
         login: None,
+        metadata: String::new(),
         request: Request::Kv(op),
         began: second * SECOND,
         ended: second * SECOND + 1,

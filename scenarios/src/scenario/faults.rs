@@ -39,7 +39,7 @@ pub struct Faults {
     /// Whether the seed draws sequences of faults that wait for events of the nodes. By default a
     /// swarm does, and any run that has faults does after a branch.
     pub aimed: Option<bool>,
-    /// One run in so many draws no faults. The judge then excuses no timeout and no refused token.
+    /// One run in so many draws no faults. A swarm then draws from more topologies.
     pub faultless: Option<u64>,
     /// The listed faults are repeated while a count of `needs` is too low, in so many rounds at
     /// most. Each round is as long as the first.

@@ -114,7 +114,7 @@ impl Scenario {
             museum::check_compiled(bug).map_err(|reason| wrong("bug", reason))?;
         }
         let tables = (
-            *cluster,
+            cluster.clone(),
             *time,
             self.workload.clone(),
             self.sql.clone(),
@@ -154,6 +154,7 @@ impl Scenario {
         within("cluster.sync", cluster.sync, up_to_a_second())?;
         within("time.faults", time.faults, Duration::ZERO..=DAY)?;
         within("time.healed", time.healed, Duration::ZERO..=DAY)?;
+        within("time.idle", time.idle, Duration::ZERO..=DAY)?;
         within("time.converge", time.converge, MILLISECOND..=DAY)?;
         within("time.progress", time.progress, Duration::from_secs(1)..=DAY)?;
         within("workload.clients", self.workload.clients, 1..=1_000)?;

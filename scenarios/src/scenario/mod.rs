@@ -30,8 +30,10 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_jepsen_style::random::Random;
 use quorate_sim::cluster::Disaster;
-use quorate_sim::options::Options;
+use quorate_sim::faults::Kind;
+use quorate_sim::options::{Options, Tls};
 use quorate_sim::seed::Seed;
 use quorate_sim::storage::Subject;
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,23 @@ pub use self::time::parse_duration;
 pub use self::workload::{RequestKind, Workload};
 
 use crate::scenario::engine::EngineName;
+
+/// The nodes and standbys of a swarm without faults. One of two nodes votes, and three of four.
+const TOPOLOGIES: [(u16, usize); 9] = [
+    (1, 0),
+    (2, 0),
+    (2, 0),
+    (2, 1),
+    (3, 0),
+    (4, 0),
+    (4, 0),
+    (4, 1),
+    (5, 0),
+];
+
+/// A run with TLS draws none of these. A node renews its certificates by a wrong clock, and the
+/// clients do not follow a rotation.
+const WITHOUT_TLS: [Kind; 3] = [Kind::WallBump, Kind::WallStrobe, Kind::RotateCa];
 
 /// A cluster with its clients, faults and expectation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +148,7 @@ pub enum Expect {
 
 /// The machines of a cluster, and the settings of their nodes. The seed draws the speeds of disks
 /// and links in any case.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Machines {
     /// How many nodes there are. The default is 3; a swarm draws it.
@@ -154,6 +173,9 @@ pub struct Machines {
     /// Whether each node supervises fake programs of Kubernetes.
     #[serde(skip_serializing_if = "is_default")]
     pub kubernetes: bool,
+    /// The seed draws the protection of the ports for clients from these. The default is `off`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tls: Vec<Tls>,
 }
 
 /// The lengths of the phases of a run, in simulated time.
@@ -172,12 +194,16 @@ pub struct Times {
     /// How soon nodes have to serve whenever a quorum is able to.
     #[serde(with = "time")]
     pub progress: Duration,
+    /// How long calls and streams wait on an idle cluster at the end of a run without faults. The
+    /// seed draws this, or down to an eighth.
+    #[serde(with = "time", skip_serializing_if = "is_default")]
+    pub idle: Duration,
 }
 
 impl Times {
     /// How long after the heal the clients have ended for certain.
     pub(crate) fn clients_end_within(self) -> Duration {
-        self.healed + self.converge + Duration::from_secs(60)
+        self.healed + self.idle + self.converge + Duration::from_secs(60)
     }
 }
 
@@ -188,6 +214,7 @@ impl Default for Times {
             healed: Duration::from_secs(3),
             converge: Duration::from_secs(60),
             progress: Duration::from_secs(5),
+            idle: Duration::ZERO,
         }
     }
 }
@@ -197,11 +224,17 @@ impl Scenario {
     #[must_use]
     pub fn options(&self, seed: Seed) -> Options {
         let (cluster, faults) = (&self.cluster, &self.faults);
+        let draw = seed.labelled("faultless").number();
+        let is_faultless = faults
+            .faultless
+            .is_some_and(|runs| draw.is_multiple_of(runs));
+        let topology =
+            among(&TOPOLOGIES, seed, "topology").filter(|_| is_faultless && faults.swarm);
         let (nodes, reserve) = match faults.swarm {
             true => Options::drawn_size(seed),
             false => (3, 0),
         };
-        let nodes = cluster.nodes.unwrap_or(nodes);
+        let nodes = cluster.nodes.or(topology.map(|it| it.0)).unwrap_or(nodes);
         let mut options = Options::wide_swarm(nodes, cluster.reserve.unwrap_or(reserve), seed);
         if !faults.swarm {
             options.faults = faults.draw.iter().map(|kind| (*kind, 1)).collect();
@@ -212,11 +245,14 @@ impl Scenario {
         options
             .faults
             .retain(|(kind, _)| !faults.except.contains(kind));
-        let draw = seed.labelled("faultless").number();
-        if faults
-            .faultless
-            .is_some_and(|runs| draw.is_multiple_of(runs))
-        {
+        options.tls = among(&cluster.tls, seed, "tls").unwrap_or(Tls::Off);
+        if options.tls != Tls::Off {
+            options
+                .faults
+                .retain(|(kind, _)| !WITHOUT_TLS.contains(kind));
+        }
+        if is_faultless {
+            options.standbys = topology.map_or(options.standbys, |it| it.1);
             (options.faults, options.buggify) = (Vec::new(), false);
         }
         options.standbys = cluster.standbys.map_or(options.standbys, usize::from);
@@ -239,6 +275,13 @@ impl Scenario {
         trimming.keep = cluster.keep.unwrap_or(trimming.keep);
         options
     }
+}
+
+/// The choice that a seed draws for this purpose.
+fn among<T: Copy>(choices: &[T], seed: Seed, purpose: &str) -> Option<T> {
+    Random::new(seed.labelled(purpose).number())
+        .among(choices)
+        .copied()
 }
 
 const fn one() -> u32 {

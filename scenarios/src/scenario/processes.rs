@@ -1,6 +1,9 @@
 //! What the world of real processes can run.
 
+use std::time::Duration;
+
 use quorate_sim::faults::Kind;
+use quorate_sim::options::Tls;
 
 use super::file::{Wrong, line_of, wrong};
 use super::{Expect, Listed, Refusal, Scenario, Sql, Target};
@@ -8,7 +11,7 @@ use crate::scenario::engine::PROCESS_FAULTS;
 
 impl Scenario {
     /// This scenario for the world of real processes. A swarm then draws only what that world has,
-    /// and SQL is left out if only some seeds have it.
+    /// and SQL and TLS are left out if only some seeds have them.
     /// `text` is the scenario's file, if its lines still describe the scenario.
     ///
     /// # Errors
@@ -20,7 +23,11 @@ impl Scenario {
         cluster.domains.get_or_insert(0);
         faults.points.get_or_insert(false);
         faults.aimed.get_or_insert(false);
+        cluster
+            .tls
+            .retain(|tls| *tls == Tls::Off || !self.cluster.tls.contains(&Tls::Off));
         if faults.swarm {
+            (faults.faultless, scenario.time.idle) = (None, Duration::ZERO);
             let lacking = Kind::all().filter(|kind| !PROCESS_FAULTS.contains(kind));
             faults.except.extend(lacking);
         }
@@ -58,6 +65,8 @@ impl Scenario {
             ("cluster.standbys", cluster.standbys.is_some()),
             ("cluster.keep", cluster.keep.is_some()),
             ("cluster.kubernetes", cluster.kubernetes),
+            ("cluster.tls", cluster.tls.iter().any(|it| *it != Tls::Off)),
+            ("time.idle", !self.time.idle.is_zero()),
             ("sql.workloads", !self.sql.workloads.is_empty()),
             ("branches", !self.branches.is_empty()),
             ("point", !self.points.is_empty()),

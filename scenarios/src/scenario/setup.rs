@@ -1,12 +1,13 @@
 //! The setup of one run: a scenario, a seed and a world, and the options that follow from them.
 
 use std::fmt;
+use std::time::Duration;
 
 use quorate_sim::faults::Kind;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
 
-use super::{Expect, Listed, Scenario};
+use super::{Expect, Listed, Scenario, Times, among};
 use crate::scenario::engine::EngineName;
 
 /// Everything that is decided before a run begins.
@@ -60,6 +61,19 @@ impl<'a> Setup<'a> {
         self.scenario.faults.aimed != Some(false)
             && self.scenario.expect == Expect::Convergence
             && !self.kinds().is_empty()
+    }
+
+    /// The lengths of the phases, with the idle time of this run.
+    #[must_use]
+    pub fn times(&self) -> Times {
+        let is_faultless =
+            self.kinds().is_empty() && !self.options.buggify && self.scenario.points.is_empty();
+        let part = among(&[1, 2, 4, 4, 8, 8], self.seed, "idle").filter(|_| is_faultless);
+        let time = self.scenario.time;
+        Times {
+            idle: part.map_or(Duration::ZERO, |part| time.idle / part),
+            ..time
+        }
     }
 
     /// The counts of which one shows that the faults have struck. A run without faults has none.

@@ -100,6 +100,7 @@ pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) 
     scenario.cluster.reserve = Some(options.reserve);
     scenario.cluster.domains = Some(options.domains);
     scenario.cluster.kubernetes = options.kubernetes;
+    scenario.cluster.standbys = options.standbys.try_into().ok();
     scenario.faults = Faults {
         drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
         aimed: Some(false),

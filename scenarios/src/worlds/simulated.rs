@@ -12,29 +12,33 @@ use std::time::Duration;
 
 use quorate::raft::timing::config::{LONGEST_HEARTBEAT, Timing};
 use quorate::runtime::buggify;
+use quorate_jepsen_style::check::etcd::{self, Excuses};
 use quorate_jepsen_style::history::{History, write};
 use quorate_sim::cluster::Cluster;
 use quorate_sim::cpu::thread_cpu_time;
 use quorate_sim::determinism::Recording;
 use quorate_sim::engine::Engine;
-use quorate_sim::faults::Kind;
 use quorate_sim::host::HostId;
+use quorate_sim::options::Tls;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{Pending, SimulatedTime, SimulatedWorld, World, simulate};
 
-use crate::clients::etcd::{Endpoint, Limits, Target, Traffic};
+use crate::clients::etcd::{CERTIFIED, Endpoint, Limits, Target, Traffic};
 use crate::clients::heal::Heal;
 use crate::clients::sql;
 use crate::scenario::{self, Expect, ListedPoint, Setup};
 use crate::worlds::breach::{breaches, standing};
 use crate::worlds::disturb::disturb;
 use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
+use crate::worlds::excuses::excuses;
 use crate::worlds::reached::reached;
 
 /// How soon a cluster has to form while nothing disturbs it.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
 /// How much longer Kubernetes may take to converge. A program that hangs at its start gets so long.
 const PROGRAMS_WITHIN: Duration = Duration::from_secs(180);
+/// How soon after a transfer of leadership all nodes send SQL to the new leader.
+const SQL_FOLLOWS_WITHIN: etcd::Time = 2 * etcd::SECOND;
 /// The machine of the clients of the etcd API. Nodes have lower numbers.
 const CLIENTS: HostId = HostId::new(200);
 /// The count of nodes that vote at the end and did not at the beginning.
@@ -77,7 +81,7 @@ pub(crate) fn perform<E: Engine>(setup: &Setup<'_>, keep: Keep) -> (Evidence, Tr
 
 /// Performs the phases of a run on a cluster that has formed.
 fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limits) -> Evidence {
-    let (scenario, time, heal) = (setup.scenario, setup.scenario.time, Heal::default());
+    let (scenario, time, heal) = (setup.scenario, setup.times(), Heal::default());
     let first_voters = voters(cluster.world());
 
     let sql = sql::Clients::start(cluster, setup, heal.clone());
@@ -98,15 +102,25 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     if scenario.expect == Expect::Convergence {
         cluster.heal();
     }
-    let deadline = cluster.world().now() + time.healed + time.converge;
+    let deadline = cluster.world().now() + time.healed + time.idle + time.converge;
     // A heal does not end a change of members, and such a change may move the leadership.
     let changed = cluster.finish_changes(time.healed + time.converge);
     let healed_at = cluster.world().now();
     heal.announce();
+    // Probes would keep the connections of an idle cluster in use.
+    let early_stall =
+        (!time.idle.is_zero()).then(|| cluster.finish_progress(time.progress * 2).err());
     let history = cluster.until(time.clients_end_within(), || history.take());
-    let history = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
-    let sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
-    let stall = cluster.finish_progress(time.progress * 2).err();
+    let mut calls = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
+    let mut sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
+    if let Ok(calls) = &mut calls {
+        calls.conditions.excuses = excuses(cluster.chronicle(), &setup.options, time.progress);
+        if let Some(sql) = &mut sql {
+            sql.excuses = calls.excuses(SQL_FOLLOWS_WITHIN);
+        }
+    }
+    let history = calls.map(|calls| calls.history());
+    let stall = early_stall.unwrap_or_else(|| cluster.finish_progress(time.progress * 2).err());
     let left = deadline.saturating_sub(cluster.world().now());
     let programs = PROGRAMS_WITHIN * u32::from(setup.options.kubernetes);
     let converged = changed
@@ -169,13 +183,25 @@ fn start_clients<E: Engine>(
     setup: &Setup<'_>,
     limits: Limits,
     heal: Heal,
-) -> Pending<Result<History, String>> {
+) -> Pending<Result<etcd::Recording, String>> {
     let (options, faults) = (&setup.options, setup.kinds());
     // Clients also call the machines in reserve, which respond once they have joined. A worker
     // serves no clients.
     let machines = (1..=options.nodes + options.reserve).map(HostId::new);
     let servers = machines.filter(|host| !cluster.is_worker(*host));
     let endpoints = servers.map(Endpoint::of).collect();
+    let users = CERTIFIED.into_iter().filter(|_| options.tls == Tls::Mutual);
+    let dialers = [Ok(cluster.dialer())]
+        .into_iter()
+        .chain(users.map(|it| cluster.dialer_of(it)));
+    let dialers = match dialers.collect() {
+        Ok(dialers) => dialers,
+        Err(reason) => {
+            let failed = Pending::awaited();
+            failed.give(Err(reason));
+            return failed;
+        }
+    };
     let world = cluster.world();
     world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
     let _ = world.start(CLIENTS);
@@ -189,20 +215,21 @@ fn start_clients<E: Engine>(
         endpoints,
         limits,
         is_etcd: false,
-        is_faultless: faults.is_empty() && !options.buggify && setup.scenario.points.is_empty(),
+        dialers,
+        // They are known when the run is over.
+        excuses: Excuses::Unknown,
         // Several faults of one clock may overlap.
-        drift_per_million: (!faults.contains(&Kind::Jump))
-            .then(|| 3 * u64::from(options.drift().unsigned_abs())),
+        drift_per_million: Some(3 * u64::from(options.drift().unsigned_abs())),
         election_timeout: timing.election().1,
         stretched_election_timeout: timing.with_heartbeat(slowest_heartbeat).election().1,
         now: world.now(),
     };
     let preparing = Traffic::prepare(target, setup.scenario.workload.clone(), setup.seed);
     let prepared = world.run(CLIENTS, Traffic::READY_WITHIN, Box::pin(preparing));
-    let time = setup.scenario.time;
+    let time = setup.times();
     world.spawn(CLIENTS, async move {
         let traffic = prepared.ok_or("the clients did not prepare the cluster in time")??;
-        Ok(Box::pin(traffic.run(time, heal)).await.history())
+        Ok(Box::pin(traffic.run(time, heal)).await)
     })
 }
 

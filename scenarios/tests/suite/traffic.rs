@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use quorate::raft::timing::config::Timing;
 use quorate::runtime::buggify;
+use quorate_jepsen_style::check::etcd::{Cause, Excuses};
 use quorate_jepsen_style::check::{Report, Verdict};
 use quorate_scenarios::clients::etcd::{Endpoint, Limits, Target, Traffic};
 use quorate_scenarios::clients::heal::Heal;
 use quorate_scenarios::scenario::{RequestKind as Kind, Times, Workload};
+use quorate_sim::cluster::Dialer;
 use quorate_sim::faults::MemberChange;
 use quorate_sim::prelude::*;
 
@@ -61,12 +63,17 @@ impl Story {
             ("limit/revision.bytes", 32 << 10),
         ];
         let limits = [&limits[..], self.lowered].concat();
+        let mut excuses = self.fault.map_or(Excuses::NONE, |_| Excuses::Unknown);
+        if !self.has_spare {
+            excuses.add(Cause::Node, Some("n4".to_owned()), (0, u64::MAX));
+        }
         let target = Target {
             endpoints: (1..=4).map(HostId::new).map(Endpoint::of).collect(),
             limits: Limits(limits.clone()),
             now: Duration::ZERO,
             is_etcd: false,
-            is_faultless: self.fault.is_none(),
+            dialers: vec![Dialer::default()],
+            excuses,
             drift_per_million: Some(0),
             election_timeout: Timing::new(options.heartbeat).election().1,
             stretched_election_timeout: Timing::new(options.heartbeat).election().1,

@@ -127,8 +127,9 @@ impl<E: Engine> Cluster<'_, E> {
 
     fn post(&mut self, id: Option<u32>, pipeline: Value) -> Option<Value> {
         let (token, leader) = (self.sql.probe_token.clone()?, HostId::new(self.leader()?));
+        let dialer = self.dialer();
         let post = async move {
-            SqlPort::of(leader, TIMEOUT)
+            SqlPort::of(&dialer, leader, TIMEOUT)
                 .post(&token, false, id, &pipeline)
                 .await
         };

@@ -17,7 +17,7 @@ use tonic::Code;
 use super::members::remove;
 use super::requests::TIMEOUT;
 use super::service::{LINE_LIFE, Settings, config};
-use super::{CLIENT_PORT, Cluster, RETRY, client_channel};
+use super::{CLIENT_PORT, Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::{Fault, Intrusion, Liar, LinkFault, Shape};
 use crate::host::HostId;
@@ -138,14 +138,14 @@ impl<E: Engine> Cluster<'_, E> {
             return Outcome::Skipped("is not up");
         }
         for _ in 0..BURST {
-            let visit = self.visit(lasts);
+            let (visit, dialer) = (self.visit(lasts), self.dialer());
             // Nobody writes this key, so that its deletion changes no revision.
             let request = DeleteRangeRequest {
                 key: vec![0; BURST_BYTES].into(),
                 ..DeleteRangeRequest::default()
             };
             let _not_awaited = self.world.spawn(INTRUDERS, async move {
-                let mut kv = KvClient::new(client_channel(host, lasts));
+                let mut kv = KvClient::new(dialer.client(host, lasts));
                 if let Err(status) = kv.delete_range(request).await
                     && status.code() == Code::ResourceExhausted
                 {
@@ -208,6 +208,7 @@ impl<E: Engine> Cluster<'_, E> {
             failure_domain: String::new(),
             kubernetes: false,
             sql: false,
+            tls: self.options.tls,
         };
         let mut config = config(INTRUDERS, &settings);
         config.data_dir = format!("/{name}").into();

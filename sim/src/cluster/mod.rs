@@ -14,9 +14,12 @@
 //! `void_lines` tries lines that must admit nobody. `supervised` runs the supervisor over the
 //! programs of `fake`, which keep their `fake_files`, and `kubernetes` checks the result.
 //! `ageing` lets a year pass. `upgrade` makes a node count as an older one.
-//! `sql` has the SQL port and the operator's commands.
+//! `sql` has the SQL port and the operator's commands. `dialer` connects clients, also over TLS.
+//! `chronicle` notes what has disturbed the cluster.
 
 mod ageing;
+mod chronicle;
+mod dialer;
 mod difference;
 mod disaster;
 mod fake;
@@ -45,6 +48,8 @@ use std::time::Duration;
 
 use quorate::raft::timing::config::Timing;
 
+pub use self::chronicle::{Chronicle, Look, Trouble};
+pub use self::dialer::{Dialer, NOBODY};
 pub use self::disaster::Disaster;
 pub use self::handles::{Cut, NodeHandle};
 pub(crate) use self::requests::channel_to;
@@ -101,6 +106,9 @@ pub struct Cluster<'world, E: Engine> {
     probing: Option<Probing>,
     isolation: Isolation,
     sql: sql::Duties,
+    chronicle: Chronicle,
+    /// How a client without a user connects.
+    dialer: Dialer,
 }
 
 /// Makes a world with a cluster, waits until the cluster has formed, and gives it to `body`.
@@ -148,6 +156,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 standbys: options.standbys,
                 kubernetes: options.kubernetes,
                 sql: options.sql,
+                tls: options.tls,
                 failure_domain: options.failure_domain(host),
             };
             world.plug(
@@ -202,6 +211,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
             probing: None,
             isolation: Isolation::default(),
             sql: sql::Duties::default(),
+            chronicle: Chronicle::default(),
+            dialer: Dialer::default(),
         }
     }
 
@@ -232,6 +243,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
             self.drive_changes();
             self.world.advance(self.timing.heartbeat());
         }
+        self.look();
+        self.dialer = self.dialer_of(NOBODY).map_err(NotYet::WriteFails)?;
         Ok(())
     }
 
@@ -375,6 +388,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     pub fn heal(&mut self) {
         let _ = self.world.heal();
         self.outages.clear();
+        self.chronicle.heal(self.world.now());
         self.intruders.end();
         let fakes = Arc::clone(&self.operator.lock().fakes);
         fakes.lock().is_healed = true;

@@ -11,10 +11,11 @@ use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use quorate::proto::store::command::Body;
 use quorate::runtime;
+use quorate::transport::Channel;
 use tonic::Code;
 
 use super::outage::Outage;
-use super::{Cluster, RETRY, client_channel};
+use super::{Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::Fault;
 use crate::host::HostId;
@@ -106,7 +107,7 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     /// The newest applied sets of voters, and newer ones that a node has only appended.
-    fn voter_sets(&self) -> Vec<Voters> {
+    pub(super) fn voter_sets(&self) -> Vec<Voters> {
         let Some(applied) = self.world.observer().configuration() else {
             return Vec::new();
         };
@@ -140,6 +141,7 @@ impl<E: Engine> Cluster<'_, E> {
         };
         self.outages.retain(|(until, _)| now <= *until);
         self.outages.push((until, outage));
+        self.chronicle.note(fault, &self.world.hosts(), now, until);
         self.isolation.note(fault, now + lasts);
         // The fault may be over before the next regular look.
         self.probe();
@@ -147,6 +149,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Collects finished probes, applies the rule, and starts the probes that are due.
     pub(super) fn probe(&mut self) {
+        self.look();
         let Some(mut probing) = self.probing.take_if(|probing| probing.stall.is_none()) else {
             return;
         };
@@ -170,8 +173,14 @@ impl<E: Engine> Cluster<'_, E> {
                 let bound = probing.progress.bound();
                 for host in due {
                     let node = self.inner(host).as_ref().map(Arc::downgrade);
-                    let (node, sql) = (node.unwrap_or_default(), self.sql.probe(host, bound));
-                    let keys = repeat(move || write_and_read(host, Weak::clone(&node), bound));
+                    let (node, sql) = (
+                        node.unwrap_or_default(),
+                        self.sql.probe(&self.dialer, host, bound),
+                    );
+                    let dialer = self.dialer.clone();
+                    let keys = repeat(move || {
+                        write_and_read(dialer.client(host, bound), Weak::clone(&node))
+                    });
                     // A worker may not use SQL.
                     let is_worker = self.is_worker(host);
                     let sql = async move { is_worker || repeat(sql).await };
@@ -202,8 +211,8 @@ async fn repeat<F: Future<Output = bool>>(attempt: impl Fn() -> F) -> bool {
 }
 
 /// Whether a node completes a write and a linearizable read for a client on its own machine.
-async fn write_and_read(host: HostId, node: Weak<NodeHandle>, timeout: Duration) -> bool {
-    let mut kv = KvClient::new(client_channel(host, timeout));
+async fn write_and_read(channel: Channel, node: Weak<NodeHandle>) -> bool {
+    let mut kv = KvClient::new(channel);
     let write = DeleteRangeRequest {
         key: KEY.to_owned().into(),
         ..DeleteRangeRequest::default()

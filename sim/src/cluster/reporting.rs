@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 
 use super::requests::TIMEOUT;
-use super::{Cluster, RETRY, client_channel};
+use super::{Cluster, Dialer, RETRY};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::liveness::NotYet;
@@ -36,7 +36,9 @@ impl<E: Engine> Cluster<'_, E> {
         let deadline = self.world.now() + AGREES_WITHIN;
         for host in self.nodes.clone() {
             while let Some(node) = self.inner(host).filter(|node| node.holds_log()) {
-                let compared = self.world.run(host, TIMEOUT, compare(host, node));
+                let compared = self
+                    .world
+                    .run(host, TIMEOUT, compare(self.dialer(), host, node));
                 match compared.unwrap_or(Err("its status")) {
                     Ok(()) => break,
                     Err(what) if self.world.now() >= deadline => {
@@ -51,8 +53,8 @@ impl<E: Engine> Cluster<'_, E> {
 }
 
 /// Returns the first thing that the node reports wrongly, or not at all.
-async fn compare(host: HostId, node: Arc<NodeHandle>) -> Result<(), &'static str> {
-    let channel = client_channel(host, TIMEOUT);
+async fn compare(dialer: Dialer, host: HostId, node: Arc<NodeHandle>) -> Result<(), &'static str> {
+    let channel = dialer.client(host, TIMEOUT);
     let mut health = HealthClient::new(channel.clone());
     let health = health.check(HealthCheckRequest::default()).await;
     let health = health.map_err(|_| "its health")?.into_inner();

@@ -41,15 +41,18 @@ pub fn client_channel(node: HostId, timeout: Duration) -> Channel {
 
 /// The same for the client port at `address`.
 pub(crate) fn channel_to(address: &str, timeout: Duration) -> Channel {
-    let options = ChannelOptions {
+    Channel::new(PlainDial::new(address), channel_options(timeout))
+}
+
+pub(super) fn channel_options(timeout: Duration) -> ChannelOptions {
+    ChannelOptions {
         connect_timeout: Duration::from_secs(1),
         call_timeout: timeout,
         keepalive_interval: Duration::from_secs(1),
         keepalive_timeout: Duration::from_secs(2),
         backoff_min: Duration::from_millis(50),
         backoff_max: Duration::from_millis(500),
-    };
-    Channel::new(PlainDial::new(address), options)
+    }
 }
 
 /// The address of a node's etcd API.
@@ -189,8 +192,9 @@ impl<E: Engine> Cluster<'_, E> {
             value: value.to_owned().into(),
             ..PutRequest::default()
         };
+        let dialer = self.dialer();
         let asked = async move {
-            let channel = client_channel(host, timeout);
+            let channel = dialer.client(host, timeout);
             KvClient::new(channel).put(request).await
         };
         match self.world.run(host, TIMEOUT, asked) {

@@ -20,6 +20,7 @@ use quorate::proto::join::RoleWanted;
 use quorate::raft::timing::config::Timing;
 use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::Beginning;
+use quorate::tls::client_port::{Callers, ClientTls};
 use tokio::sync::Notify;
 
 use super::disaster::Rescue;
@@ -28,6 +29,7 @@ use super::requests::TIMEOUT;
 use super::supervised::Supervised;
 use super::{CLIENT_PORT, FIRST, RETRY};
 use crate::host::HostId;
+use crate::options::Tls;
 
 /// The first port for other members on each machine.
 const PEER_PORT: u16 = 7001;
@@ -105,6 +107,7 @@ pub(super) struct Settings {
     pub(super) standbys: usize,
     pub(super) kubernetes: bool,
     pub(super) sql: bool,
+    pub(super) tls: Tls,
     pub(super) failure_domain: String,
 }
 
@@ -250,20 +253,31 @@ fn drawn(name: &str) -> Option<usize> {
 
 pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
     let peer_address = format!("{}:{PEER_PORT}", host.ip());
+    let secure = |callers| {
+        ClientAccess::Tls(ClientTls {
+            certificate: None,
+            callers,
+        })
+    };
+    let (scheme, client_access) = match settings.tls {
+        Tls::Off => ("http", ClientAccess::Anyone),
+        Tls::Server => ("https", secure(Callers::Anyone)),
+        Tls::Mutual => ("https", secure(Callers::OfCluster)),
+    };
     NodeConfig {
         data_dir: PathBuf::from("/data"),
         name: host.to_string(),
         listen_client: format!("{}:{CLIENT_PORT}", host.ip()),
         listen_metrics: Vec::new(),
-        sql: super::sql::config(host, settings.sql),
+        sql: super::sql::config(host, settings),
         listen_peer: peer_address.clone(),
         advertise_peer: vec![peer_address],
         find_address: None,
         find_members: vec![],
-        advertise_client: vec![format!("http://{}:{CLIENT_PORT}", host.ip())],
+        advertise_client: vec![format!("{scheme}://{}:{CLIENT_PORT}", host.ip())],
         failure_domain: settings.failure_domain.clone(),
         timing: settings.timing,
-        client_access: ClientAccess::Anyone,
+        client_access,
         policy: Policy {
             standbys: settings.standbys,
             ..Policy::production()

@@ -19,9 +19,11 @@ use tonic::Status;
 use tonic::codegen::{Body as _, Service as _, http};
 
 use super::requests::TIMEOUT;
-use super::{Cluster, RETRY, channel_to};
+use super::service::Settings;
+use super::{Cluster, Dialer, RETRY};
 use crate::engine::Engine;
 use crate::host::HostId;
+use crate::options::Tls;
 use crate::trace::Digest;
 use crate::world::SimulatedTime;
 
@@ -59,8 +61,8 @@ pub struct SqlPort {
 impl SqlPort {
     /// The port of a node. A request ends after `timeout`.
     #[must_use]
-    pub fn of(host: HostId, timeout: Duration) -> Self {
-        let channel = channel_to(&address(host), timeout);
+    pub fn of(dialer: &Dialer, host: HostId, timeout: Duration) -> Self {
+        let channel = dialer.channel(address(host), timeout);
         Self { host, channel }
     }
 
@@ -108,16 +110,20 @@ impl Duties {
     /// machine. They succeed in a run without SQL.
     pub(super) fn probe(
         &self,
+        dialer: &Dialer,
         host: HostId,
         timeout: Duration,
     ) -> impl Fn() -> BoxFuture<'static, bool> + use<> {
-        let token = self.probe_token.clone();
+        let (token, dialer) = (self.probe_token.clone(), dialer.clone());
         move || {
-            let token = token.clone();
+            let (token, dialer) = (token.clone(), dialer.clone());
             Box::pin(async move {
                 let Some(token) = token else { return true };
                 let sql = "UPDATE probes SET done = done + 1".to_owned();
-                SqlPort::of(host, timeout).run(token, sql).await.is_ok()
+                SqlPort::of(&dialer, host, timeout)
+                    .run(token, sql)
+                    .await
+                    .is_ok()
             })
         }
     }
@@ -146,7 +152,7 @@ impl<E: Engine> Cluster<'_, E> {
             database: name.to_owned(),
             path: IMPORTED.to_owned(),
         };
-        let schema = schema.to_owned();
+        let (schema, dialer) = (schema.to_owned(), self.dialer());
         let created = self.with_node(leader, |node| async move {
             if shrinks {
                 let written = runtime::disk().write(Path::new(IMPORTED), &empty(), Access::Public);
@@ -161,7 +167,7 @@ impl<E: Engine> Cluster<'_, E> {
                     Err(status) => return Err(status.message().to_owned()),
                 }
             };
-            let port = SqlPort::of(HostId::new(leader), TIMEOUT / 2);
+            let port = SqlPort::of(&dialer, HostId::new(leader), TIMEOUT / 2);
             port.run(token.clone(), schema).await.map(|()| token)
         });
         created.map_err(|failure| format!("{failure:?}"))?
@@ -204,12 +210,12 @@ fn address(host: HostId) -> String {
 }
 
 /// The settings of a node about SQL.
-pub(super) fn config(host: HostId, has_port: bool) -> SqlConfig {
+pub(super) fn config(host: HostId, settings: &Settings) -> SqlConfig {
     let mut config = SqlConfig::default();
     config.limits.idle = IDLE;
-    config.listen = has_port.then(|| SqlAddress {
+    config.listen = settings.sql.then(|| SqlAddress {
         address: address(host),
-        is_secure: false,
+        is_secure: settings.tls != Tls::Off,
     });
     config
 }

@@ -62,6 +62,7 @@ impl<E: Engine> Cluster<'_, E> {
             failure_domain: String::new(),
             kubernetes: false,
             sql: false,
+            tls: self.options.tls,
         };
         let config = config(INTRUDERS, &settings);
         self.start_intruders();

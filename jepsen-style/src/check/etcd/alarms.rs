@@ -1,16 +1,42 @@
 //! The judge of the quota and of the alarm `NOSPACE`.
 
 use super::Judge;
-use super::recording::Call;
+use super::excuses::Cause;
+use super::recording::{Call, SECOND};
 use super::request::{Keys, Op, Plain, Request};
 use super::response::Header;
 use super::watches::size;
 use super::words::require;
 
-/// Whether an alarm may have been raised before the end of a call, without any fault.
+/// The member for which [`Plain::Arm`] raises the alarm.
+const ARMED: i64 = 1;
+
+/// Whether a call may meet an alarm: that of a disk, of the quota, or of a client.
 pub(super) fn may_be_raised(judge: &Judge<'_>, call: &Call) -> bool {
-    let raises = |other: &Call| is_arming(other) && other.began < call.ended;
-    judge.conditions.quota.is_some() || judge.calls.iter().any(raises)
+    // A node that reaches its leader has applied what was acknowledged a second ago.
+    let known = call.began.saturating_sub(SECOND);
+    let may_lag = !judge.excuses.is_calm((known, call.ended));
+    let is_over = |arm: &Call| {
+        let ends_it = |it: &Call| {
+            matches!(
+                it.request,
+                Request::Plain(Plain::Disarm) | Request::Disarm(ARMED)
+            ) && it.result.is_ok()
+                && arm.ended < it.began
+                && it.ended < known
+        };
+        !may_lag && arm.result.is_ok() && judge.calls.iter().any(ends_it)
+    };
+    let stands = |it: &Call| is_arming(it) && it.began < call.ended && !is_over(it);
+    may_be_of_a_disk(judge, call)
+        || judge.conditions.quota.is_some()
+        || judge.calls.iter().any(stands)
+}
+
+/// Whether a disk may have raised an alarm, and a fault may have kept its node from ending it.
+pub(super) fn may_be_of_a_disk(judge: &Judge<'_>, call: &Call) -> bool {
+    let since = |cause, from| judge.excuses.cover(&[cause], None, (from, call.ended));
+    since(Cause::Disk, 0) && since(Cause::Fault, call.began)
 }
 
 /// Checks that neither an alarm nor the quota forbade a put or a grant that has succeeded.

@@ -2,7 +2,7 @@
 //!
 //! A lease lives for its whole time from the beginning of each grant or renewal that was
 //! acknowledged, whatever happens to leaders. Faults and a new leader may prolong it. So it has to
-//! end on time only after the last fault, under one leader.
+//! end on time only while no fault has an effect, under one leader.
 //!
 //! An id may be granted again. Then a grant undoes the ends that may have come before it, and a
 //! revocation undoes only the promises that may have come before it.
@@ -139,8 +139,9 @@ impl Leases {
                 if let Some(drift) = recording.conditions.drift_per_million {
                     let time = nanoseconds(*ttl) / 1_000_000 * 1_000_000_u64.saturating_sub(drift);
                     life.promised_from.push(call.began);
-                    life.promises
-                        .push((call.ended, call.began.saturating_add(time)));
+                    let until = call.began.saturating_add(time);
+                    let jump = recording.conditions.excuses.jump((call.began, until));
+                    life.promises.push((call.ended, jump.unwrap_or(until)));
                 }
             }
             if says_gone(call) && life.granted.is_some_and(|granted| granted < call.began) {
@@ -322,7 +323,7 @@ fn may_have_restarted(judge: &Judge<'_>, call: &Call, id: i64) -> Result<(), Str
         match (&earlier.request, &earlier.result) {
             (Request::MoveLeader(heir), Ok(_)) => {
                 let is_inherited = earlier.began > renewed
-                    && conditions.is_settled(earlier.began)
+                    && conditions.is_settled(earlier.began, call.ended)
                     && !conditions.members.contains(&(earlier.node.clone(), *heir));
                 (moved, has_few_leases) = (is_inherited.then_some(earlier.ended), false);
             }
@@ -374,12 +375,14 @@ pub(super) fn keys_end(judge: &Judge<'_>) -> Result<(), (usize, String)> {
             continue;
         };
         let led_since = *term_since.entry(header.term).or_insert(call.ended);
+        let calm = judge.conditions.excuses.calm_from(call.ended);
         for (id, life) in &judge.leases.0 {
             let Some((last_change, is_over)) = attached.get_mut(id) else {
                 continue;
             };
             let due = healed.map(|healed| {
-                let counted_from = life.renewed.max(healed + AFTERMATH).max(led_since);
+                let settled = calm.unwrap_or(Time::MAX).min(healed + AFTERMATH);
+                let counted_from = life.renewed.max(settled).max(led_since);
                 counted_from.saturating_add(nanoseconds(life.ttl) + DELAY)
             });
             let end = life

@@ -71,7 +71,7 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
             Err("the list of members is empty".to_owned())
         }
         (Request::Plain(Plain::Alarms), Ok((_, Response::Ids(ids))))
-            if judge.conditions.is_faultless && !alarms::may_be_raised(judge, call) =>
+            if !alarms::may_be_raised(judge, call) =>
         {
             same("the members with an alarm", &Vec::new(), ids)
         }
@@ -80,24 +80,16 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
     }
 }
 
-/// Checks that automatic compaction has kept up, in a run without faults.
+/// Checks that automatic compaction has kept up while nothing disturbed it.
 fn is_compacted_in_time(judge: &Judge<'_>, call: &Call, compacted: i64) -> Result<(), String> {
-    let Some(kept) = judge
-        .conditions
-        .retention
-        .filter(|_| judge.conditions.is_faultless)
-    else {
+    let since = call.began.saturating_sub(COMPACTED_WITHIN);
+    let is_calm = judge.excuses.is_calm((since, call.ended));
+    let Some(kept) = judge.conditions.retention.filter(|_| is_calm) else {
         return Ok(());
     };
-    // A transfer of leadership may cost a round.
-    let moves = |other: &Call| matches!(other.request, Request::MoveLeader(_));
-    let due = judge
-        .bounds
-        .told
-        .before(call.began.saturating_sub(COMPACTED_WITHIN))
-        - kept;
+    let due = judge.bounds.told.before(since) - kept;
     require!(
-        due <= compacted.max(1) || judge.calls.iter().any(moves),
+        due <= compacted.max(1),
         "it names {compacted} as compacted, but {due} has long left the retention"
     );
     Ok(())

@@ -11,11 +11,13 @@
 //! |---|---|
 //! | `request`, `response` | the messages of the API |
 //! | `recording` | [`Recording`]: all calls of a run, and its [`Conditions`] |
+//! | `excuses` | [`Excuses`]: when a fault was on the path of each node |
 //! | `saved` | a recording as a history |
 //! | `keyspace` | the model of the keys |
 //! | `bounds` | what real time says about revisions and compaction |
 //! | `writes` | the replay: the cause of each revision |
 //! | `kv`, `watches`, `leases`, `queues`, `users`, `maintenance` | the judges of the services |
+//! | `outages` | the judge of timeouts and of broken streams |
 //! | `alarms` | the judge of the quota and of its alarm |
 //! | `rights` | the right that each call requires |
 //! | `registers` | [`Registers`]: the second judge, which trusts no revision |
@@ -23,18 +25,17 @@
 //! | `causes` | the calls that set the expectation of a wrong call |
 //! | `words` | differences as text |
 //! | `tests` | good and bad recordings, made by hand |
-//!
-//! The judge does not know when faults struck. So it accepts "unavailable" and timeouts in any run
-//! with faults, and the caller has to judge progress.
 
 mod alarms;
 mod bounds;
 mod causes;
+mod excuses;
 mod keyspace;
 mod kv;
 mod leases;
 mod maintenance;
 mod order;
+mod outages;
 mod queues;
 mod recording;
 mod registers;
@@ -52,6 +53,7 @@ mod writes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use excuses::{Cause, Excuses, Window};
 pub use recording::{Call, Conditions, Login, Recording, SECOND, Time};
 pub use registers::Registers;
 pub use request::{
@@ -65,7 +67,6 @@ pub use response::{
 use self::bounds::Bounds;
 use self::keyspace::Keyspace;
 use self::leases::Leases;
-use self::response::PROPOSAL_DROPPED;
 use self::users::Users;
 use self::words::require;
 use super::{Checker, Report};
@@ -181,6 +182,8 @@ impl Recording {
 struct Judge<'a> {
     conditions: &'a Conditions,
     calls: &'a [Call],
+    /// The excuses of the conditions, and the clients' transfers of leadership.
+    excuses: Excuses,
     keys: Keyspace,
     /// When the acknowledged write of each revision began.
     began: BTreeMap<i64, Time>,
@@ -196,6 +199,7 @@ impl<'a> Judge<'a> {
         Self {
             conditions: &recording.conditions,
             calls: &recording.calls,
+            excuses: recording.excuses(outages::AFTER_TRANSFER),
             keys: Keyspace::new(&recording.conditions),
             began: BTreeMap::new(),
             ends: BTreeMap::new(),
@@ -219,6 +223,9 @@ impl<'a> Judge<'a> {
     }
 
     fn result(&self, call: &Call) -> Result<(), String> {
+        if users::is_unknown_name(self, call) {
+            return Ok(());
+        }
         rights::admission(self, call)?;
         if let (Request::Lock(place) | Request::Campaign(place), Err(_)) =
             (&call.request, &call.result)
@@ -226,7 +233,7 @@ impl<'a> Judge<'a> {
             queues::was_not_forgotten(self, call, place)?;
         }
         match &call.result {
-            Err(error) if error.is_outage() => return self.outage(call, error),
+            Err(error) if error.is_outage() => return outages::judge(self, call, error),
             Err(error) if rights::is_of_rights(error) => return Ok(()),
             Err(_) => {}
             Ok((header, _)) => {
@@ -327,28 +334,6 @@ impl<'a> Judge<'a> {
         require!(
             revision >= known,
             "it shows revision {revision}, but every serving member has had revision {known}"
-        );
-        Ok(())
-    }
-
-    /// Checks that a fault may be the reason for an error.
-    fn outage(&self, call: &Call, error: &Error) -> Result<(), String> {
-        require!(
-            self.conditions.is_etcd || error.text != PROPOSAL_DROPPED,
-            "the error \"{PROPOSAL_DROPPED}\" has no code"
-        );
-        let waits = matches!(call.request, Request::Lock(_) | Request::Campaign(_));
-        let moves = |other: &Call| {
-            matches!(other.request, Request::MoveLeader(_)) && other.began < call.ended
-        };
-        require!(
-            !self.conditions.is_faultless
-                || error.not_sent
-                || waits
-                || error.is(Refusal::NO_SPACE) && alarms::may_be_raised(self, call)
-                || self.calls.iter().any(moves),
-            "it failed with \"{}\" in a run without faults",
-            error.text
         );
         Ok(())
     }

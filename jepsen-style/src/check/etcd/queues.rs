@@ -26,7 +26,7 @@ pub(super) fn was_not_forgotten(
     let turn = (told.before(call.began)..=last.min(judge.keys.last()))
         .find(|at| owner(judge, &place.name, *at).is_some_and(|kv| kv.key == key));
     let since = turn.and_then(|revision| told.reached(revision));
-    let Some(since) = since.filter(|_| judge.conditions.is_settled(call.began)) else {
+    let Some(since) = since.filter(|_| judge.conditions.is_settled(call.began, call.ended)) else {
         return Ok(());
     };
     let lost = judge

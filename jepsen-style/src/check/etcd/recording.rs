@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::excuses::{Cause, Excuses};
 use super::request::{Op, Request};
 use super::response::{Error, Header, KeyValue, Message, Notice, Refusal, Response};
 use super::words::{name, seconds, show};
@@ -17,6 +18,9 @@ pub const SECOND: Time = 1_000_000_000;
 /// How long after its error a renewal may still arrive, and faults may still have effects.
 pub(super) const AFTERMATH: Time = 10 * SECOND;
 
+/// How long after its error a transfer of leadership may still be in progress.
+const TRANSFERRED_WITHIN: Time = 3 * SECOND;
+
 /// Everything that the judge knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recording {
@@ -26,14 +30,30 @@ pub struct Recording {
     pub calls: Vec<Call>,
 }
 
+impl Recording {
+    /// The excuses of the conditions, and a window for each transfer of leadership that ends
+    /// `recovery` after the transfer.
+    pub fn excuses(&self, recovery: Time) -> Excuses {
+        let mut excuses = self.conditions.excuses.clone();
+        for (from, to) in self
+            .calls
+            .iter()
+            .filter_map(|it| it.transfer(&self.conditions))
+        {
+            excuses.add(Cause::Leader, None, (from, to + recovery));
+        }
+        excuses
+    }
+}
+
 /// What is promised in a run, and how the run began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Conditions {
     /// Whether the servers are etcd, which differs from the model in a few ways.
     pub is_etcd: bool,
-    /// Whether no fault is injected, so that no call may fail as unavailable.
-    pub is_faultless: bool,
+    /// When and where faults may make calls fail.
+    pub excuses: Excuses,
     /// How much faster or slower a node's clock may run, in millionths. Without a bound nothing is
     /// judged that rests on a node's clock.
     pub drift_per_million: Option<u64>,
@@ -64,9 +84,16 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Whether no fault has an effect any more at this time.
-    pub(super) fn is_settled(&self, time: Time) -> bool {
-        self.is_faultless || self.healed.is_some_and(|healed| healed + AFTERMATH < time)
+    /// Whether no fault has an effect between two times.
+    pub(super) fn is_settled(&self, from: Time, to: Time) -> bool {
+        self.excuses.is_calm((from, to))
+            || self.healed.is_some_and(|healed| healed + AFTERMATH < from)
+    }
+
+    /// The node of a member, if a client has seen the member listed.
+    pub(super) fn node_of(&self, member: i64) -> Option<&str> {
+        let (node, _) = self.members.iter().find(|(_, id)| *id == member)?;
+        Some(node)
     }
 
     /// Whether leases have to end on time once the cluster has settled.
@@ -75,7 +102,7 @@ impl Conditions {
     }
 }
 
-/// The token of a call.
+/// The token of a call, or the certificate that names its user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Login {
@@ -87,6 +114,20 @@ pub struct Login {
     pub ended: Time,
 }
 
+impl Login {
+    /// The certificate with this common name. No call has asked for it.
+    pub fn certificate(user: &str) -> Self {
+        Self {
+            user: user.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_certificate(&self) -> bool {
+        self.ended == 0
+    }
+}
+
 /// A call with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
@@ -94,8 +135,10 @@ pub struct Call {
     pub node: String,
     /// The number of the connection, from 1, if it is certain. One connection means one process.
     pub connection: Option<u32>,
-    /// The token, if the call had one.
+    /// The token or the certificate, if the call had one.
     pub login: Option<Login>,
+    /// The other headers and the encoding, for a reader. No verdict depends on them.
+    pub metadata: String,
     /// The request.
     pub request: Request,
     /// When the client began the call.
@@ -141,13 +184,28 @@ impl Call {
         self.result.is_ok() || self.is_unknown()
     }
 
+    /// The time in which this call may leave the cluster without a leader.
+    pub(super) fn transfer(&self, conditions: &Conditions) -> Option<(Time, Time)> {
+        let Request::MoveLeader(heir) = self.request else {
+            return None;
+        };
+        let stays = conditions.node_of(heir) == Some(&self.node);
+        let late = if self.is_unknown() {
+            TRANSFERRED_WITHIN
+        } else {
+            0
+        };
+        (self.may_act() && !stays).then_some((self.began, self.ended + late))
+    }
+
     /// The request and the result, on a line each.
     pub(super) fn lines(&self) -> [String; 2] {
         let result = match &self.result {
             Ok(reply) => format!("response: {}", show(reply)),
             Err(error) => format!("error: {}: {}", error.code, error.text),
         };
-        [format!("request: {}", show(&self.request)), result]
+        let request = format!("request: {} {}", show(&self.request), self.metadata);
+        [request.trim_end().to_owned(), result]
     }
 
     /// The messages of a stream of watchers.

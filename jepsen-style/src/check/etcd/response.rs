@@ -192,6 +192,15 @@ const OUTAGES: [&str; 10] = [
 ];
 
 impl Error {
+    /// The error of a call that its client has ended before a response was due.
+    pub fn abandoned() -> Self {
+        Self {
+            code: "Cancelled".to_owned(),
+            text: "the client has stopped waiting".to_owned(),
+            not_sent: false,
+        }
+    }
+
     /// Whether this is that refusal. Locks and elections pass errors on with the code `Unknown`.
     pub fn is(&self, Refusal(code, text): Refusal) -> bool {
         self.text.strip_prefix("etcdserver: ") == Some(text)

@@ -43,9 +43,7 @@ pub(super) fn admission(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
         Err(error) if error.is(Refusal::DENIED) && lease_may_decide(judge, call, during, false) => {
             Ok(())
         }
-        Err(error) if is_of_rights(error) => {
-            during.refusal(judge, login, need, |one| error.is(one))
-        }
+        Err(error) if is_of_rights(error) => during.refusal(judge, call, need, |one| error.is(one)),
         Err(error) => {
             // Any other error shows that the node has begun to perform the call. etcd validates
             // some requests before it looks at the user.

@@ -23,6 +23,8 @@ struct Input {
     login: Option<Login>,
     #[serde(default)]
     connection: Option<u32>,
+    #[serde(default)]
+    metadata: String,
 }
 
 impl Recording {
@@ -97,6 +99,7 @@ fn operation(call: &Call) -> Operation {
         request: call.request.clone(),
         login: call.login.clone(),
         connection: call.connection,
+        metadata: call.metadata.clone(),
     };
     let is_read = match &call.request {
         Request::Kv(op) => !op.may_write(),
@@ -167,6 +170,7 @@ fn call(operation: &Operation) -> Result<Call, String> {
         node: node.unwrap_or_default().to_owned(),
         connection: input.connection,
         login: input.login,
+        metadata: input.metadata,
         request: input.request,
         began: operation.invoked.nanoseconds,
         ended: operation.ended.ok_or("the call has no end")?.nanoseconds,

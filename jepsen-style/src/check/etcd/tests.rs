@@ -2,6 +2,7 @@
 
 mod etcd;
 mod leases;
+mod outages;
 mod registers;
 mod rights;
 
@@ -127,6 +128,7 @@ impl Story {
             node,
             connection,
             login,
+            metadata: String::new(),
             request,
             began,
             ended,
@@ -349,9 +351,6 @@ fn error_needs_a_state_that_gives_it() {
         .refused(old(3), Refusal::FUTURE)
         .at(3)
         .fails("no state");
-    let mut faultless = Story::new().refused(old(1), TIMEOUT);
-    faultless.recording.conditions.is_faultless = true;
-    faultless.fails("in a run without faults");
 }
 
 #[test]
@@ -507,7 +506,7 @@ fn automatic_compaction_is_neither_early_nor_late() {
     let verdict = |compacted| {
         let mut story = Story::twice_written().after(9 * SECOND);
         let conditions = &mut story.recording.conditions;
-        (conditions.retention, conditions.is_faultless) = (Some(1), true);
+        (conditions.retention, conditions.excuses) = (Some(1), Excuses::NONE);
         let story = story.ok(Request::HashKeys(0), 3, Response::Hash(7, 3, compacted));
         story.at(3).recording.judge().verdict
     };
@@ -528,9 +527,9 @@ fn client_whose_turn_has_come_does_not_keep_waiting() {
     };
     let mut story = Story::new()
         .ok(Request::Grant(7, 9), 1, Response::Lease(7, 9))
-        .refused(Request::Lock(place), TIMEOUT)
+        .call(Request::Lock(place), Err(Error::abandoned()))
         .observe(2, &[written(key)]);
-    story.recording.conditions.is_faultless = true;
+    story.recording.conditions.excuses = Excuses::NONE;
     story.clone().passes();
     story.recording.calls[1].ended += 3 * SECOND;
     story.fails("it kept waiting");

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::Judge;
-use super::recording::{Call, Login, Time};
+use super::excuses::Cause;
+use super::recording::{Call, Login, SECOND, Time};
 use super::request::{Access, Admin, Compare, Keys, Op, Request};
 use super::response::{Refusal, Response};
 use super::words::{require, seconds};
@@ -209,7 +210,8 @@ impl<'a> During<'a> {
             .get(&Fact::User(&login.user))
             .into_iter()
             .flatten();
-        !self.may_be(&Fact::Enabled, false)
+        !login.is_certificate()
+            && !self.may_be(&Fact::Enabled, false)
             && changes.any(|(call, state)| {
                 let during = self.users.during(call, call.began, call.ended);
                 let may_be_same = *state != State::Absent
@@ -231,7 +233,9 @@ impl<'a> During<'a> {
                 is_etcd || *fact == Fact::Enabled || *fact == own && !is_same
             };
             changes.iter().any(|(call, state)| {
-                call.began < self.to && call.ended > login.began && ends(call, *state)
+                call.began < self.to
+                    && (call.ended > login.began || call.is_unknown())
+                    && ends(call, *state)
             })
         })
     }
@@ -240,7 +244,7 @@ impl<'a> During<'a> {
     pub(super) fn refusal(
         self,
         judge: &Judge<'_>,
-        login: Option<&'a Login>,
+        call: &'a Call,
         need: Need<'a>,
         is: impl Fn(Refusal) -> bool,
     ) -> Result<(), String> {
@@ -248,7 +252,7 @@ impl<'a> During<'a> {
             self.may_be(&Fact::Enabled, true),
             "it was refused, but authentication was off"
         );
-        let Some(login) = login else {
+        let Some(login) = &call.login else {
             require!(
                 is(Refusal::NO_USER) || is(Refusal::DENIED),
                 "it had no token to refuse"
@@ -256,10 +260,9 @@ impl<'a> During<'a> {
             return Ok(());
         };
         if is(Refusal::BAD_TOKEN) || is(Refusal::OLD_TOKEN) {
-            // Faults end tokens in many ways: by wrong clocks, and by the signer's loss of its
-            // role.
+            require!(!login.is_certificate(), "it had no token to refuse");
             require!(
-                !judge.conditions.is_faultless
+                may_be_misjudged(judge, call, login)
                     || self.to - login.began.min(self.to) >= judge.conditions.token_life
                     || self.may_have_ended(login, judge.conditions.is_etcd),
                 "its token of {} was refused, but nothing had ended the token",
@@ -295,13 +298,51 @@ fn is_reached(op: &Op, reaches: &dyn Fn(Access, &Keys) -> bool) -> bool {
     }
 }
 
+/// Whether a call was rightly refused because its certificate names no user.
+pub(super) fn is_unknown_name(judge: &Judge<'_>, call: &Call) -> bool {
+    let (Some(login), Err(error)) = (&call.login, &call.result) else {
+        return false;
+    };
+    let during = judge
+        .users
+        .during(call, judge.bounds.fresh_from(call), call.ended);
+    login.is_certificate()
+        && error.is(Refusal::precondition("user name not found"))
+        && during.may_be(&Fact::Enabled, true)
+        && during.may_be(&Fact::User(&login.user), false)
+}
+
+/// Whether a fault may have ended a token or hidden its age. A node measures that age by a reading
+/// of the signer's clock, which it keeps for a minute. The signer must not lose its data.
+fn may_be_misjudged(judge: &Judge<'_>, call: &Call, login: &Login) -> bool {
+    let place = judge
+        .calls
+        .binary_search_by_key(&login.began, |it| it.began);
+    let signed = place.ok().and_then(|place| judge.calls[place].header());
+    let signer = signed.and_then(|header| judge.conditions.node_of(header.member));
+    let span = (login.began.saturating_sub(60 * SECOND), call.ended);
+    let causes = [
+        Cause::Node,
+        Cause::Leader,
+        Cause::Link,
+        Cause::Clock,
+        Cause::Distance,
+    ];
+    [signer, Some(&call.node)]
+        .into_iter()
+        .any(|node| judge.conditions.excuses.cover(&causes, node, span))
+}
+
 /// Whether a call is the first with its token, and comes long after the token's life.
 pub(super) fn has_expired_unused(judge: &Judge<'_>, call: &Call, during: During<'_>) -> bool {
     let (life, login) = (judge.conditions.token_life, call.login.as_ref());
     let is_use = |other: &&Call| other.login == call.login && other.began < call.ended;
-    judge.conditions.is_faultless
-        && life > 0
-        && login.is_some_and(|login| call.began > login.ended + 2 * life)
+    life > 0
+        && login.is_some_and(|login| {
+            call.began > login.ended + 2 * life
+                && !login.is_certificate()
+                && !may_be_misjudged(judge, call, login)
+        })
         && !during.may_be(&Fact::Enabled, false)
         && judge.calls.iter().filter(is_use).count() == 1
 }

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Judge;
 use super::bounds::process;
 use super::recording::{Call, SECOND, Time};
 use super::request::Request;
 use super::response::{Error, Event, Header, Message, Notice, Refusal, Response, Watcher};
 use super::users::Need;
 use super::words::{require, same, seconds, show};
+use super::{Judge, outages};
 
 /// How soon a node without faults sends the events of a revision that it has told.
 const SENT_WITHIN: Time = 2 * SECOND;
@@ -216,7 +216,7 @@ impl<'a> Stream<'a> {
                 .users
                 .during(call, judge.bounds.synced(call, self.header, call.began), at);
         let is = |Refusal(_, text)| reason.ends_with(text);
-        users.refusal(judge, call.login.as_ref(), Need::Read(&watcher.keys), is)
+        users.refusal(judge, call, Need::Read(&watcher.keys), is)
     }
 
     fn cancelled(&self, at: Time, active: &Active<'_>, notice: &Notice) -> Result<(), String> {
@@ -323,10 +323,11 @@ impl<'a> Stream<'a> {
             error.code,
             error.text
         );
-        self.judge.outage(call, error)?;
+        outages::judge(self.judge, call, error)?;
         if error.is(Refusal::NO_LEADER)
             && self.call.request == Request::Watch(true)
             && conditions.drift_per_million.is_some()
+            && conditions.excuses.jump((call.began, call.ended)).is_none()
             && let Some(began) = self
                 .newest_write
                 .filter(|began| began + 2 * conditions.election_timeout > call.ended)
@@ -342,19 +343,16 @@ impl<'a> Stream<'a> {
     /// Judges the watchers that were still waiting when the client closed the stream.
     fn closed(&self) -> Result<(), String> {
         let due = self.call.ended.saturating_sub(SENT_WITHIN);
-        if self
-            .judge
-            .conditions
-            .healed
-            .is_none_or(|healed| healed > due)
-        {
+        let (judge, call) = (self.judge, self.call);
+        let is_healed = judge.conditions.healed.is_some_and(|healed| healed <= due);
+        let told = if judge.excuses.is_calm((due, call.ended)) {
+            judge.bounds.told.before(due)
+        } else if is_healed && process(judge.conditions, call, self.header).is_some() {
+            // A spare may have told the revisions of another member than that of this stream.
+            judge.bounds.told_by(call, due)
+        } else {
             return Ok(());
-        }
-        // A spare may have told the revisions of another member than the one behind this stream.
-        if process(self.judge.conditions, self.call, self.header).is_none() {
-            return Ok(());
-        }
-        let told = self.judge.bounds.told_by(self.call, due);
+        };
         for (id, active) in self
             .active
             .iter()
@@ -362,7 +360,7 @@ impl<'a> Stream<'a> {
         {
             if let Some(missed) = active.wanted(self.judge, told).next() {
                 return Err(format!(
-                    "watcher {id} is silent: its node had told revision {told} by {}, and never sent {}",
+                    "watcher {id} is silent: a client knew revision {told} by {}, and the node never sent {}",
                     seconds(due),
                     show(missed)
                 ));

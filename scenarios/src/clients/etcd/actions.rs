@@ -102,6 +102,14 @@ async fn act(client: &mut Client, kind: Kind) -> Option<()> {
             });
         }
     };
+    // A deadline that passes while the node works on the call.
+    if matches!(request, Request::Kv(_)) && client.one_in(8 * client.shared.plan.metadata) {
+        let timeout = Duration::from_millis(1 + client.below(40));
+        return Box::pin(client.call_within(timeout, request))
+            .await?
+            .ok()
+            .map(drop);
+    }
     client.call(request).await.map(drop)
 }
 

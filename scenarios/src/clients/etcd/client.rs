@@ -9,10 +9,14 @@ use quorate_jepsen_style::check::etcd::{
     Admin, Call, Error, Header, Login, Op, Refusal, Request, Response, Time,
 };
 use quorate_jepsen_style::random::Random;
+use quorate_sim::cluster::NOBODY;
+use tonic::Code;
 
+use super::CERTIFIED;
 use super::calls::{Extra, perform};
-use super::link::{Line, Link};
+use super::link::{Line, Link, TIMEOUT};
 use super::messages;
+use super::metadata::Metadata;
 use super::shared::{Phase, Shared, Token};
 
 /// The user with all rights, and the one whose rights change.
@@ -45,6 +49,9 @@ pub(super) struct Client {
 pub(super) struct Begun {
     pub(super) at: Time,
     pub(super) token: Option<Token>,
+    pub(super) metadata: Metadata,
+    /// The place of its dialer, and so of its certificate.
+    dialer: usize,
     /// The number of its connection, or why there is none.
     pub(super) connection: Result<u32, Error>,
 }
@@ -76,11 +83,10 @@ impl Client {
 
     pub(super) fn line<'a>(&'a self, begun: &'a Begun) -> Line<'a> {
         Line {
-            link: self.link(),
+            channel: self.link().channel(begun.dialer),
             token: begun.token.as_ref().map(|token| token.text.as_str()),
-            requires_leader: false,
+            metadata: &begun.metadata,
             is_long: false,
-            is_json: self.shared.plan.json && self.shared.state().number() % 3 == 0,
         }
     }
 
@@ -114,7 +120,11 @@ impl Client {
     /// failed.
     pub(super) async fn begin(&mut self) -> Option<Begun> {
         let needs_token = self.shared.state().needs_tokens;
+        let has_certificate = needs_token && self.link().has_certificates() && self.one_in(2);
         let token = match self.identity.clone() {
+            Identity::User(user) if has_certificate => {
+                return Some(self.begin_with(None, user).await);
+            }
             Identity::User(user) if needs_token => {
                 let known = self.shared.state().tokens.get(user).cloned();
                 let token = match known {
@@ -127,19 +137,30 @@ impl Client {
             Identity::Holder(token) => Some(token),
             Identity::User(_) | Identity::Nobody => None,
         };
-        Some(self.begin_with(token).await)
+        // A token counts instead of the certificate, also of one with more rights.
+        let is_ann = token.as_ref().is_some_and(|token| token.login.user == ANN);
+        Some(
+            self.begin_with(token, if is_ann { ROOT } else { NOBODY })
+                .await,
+        )
     }
 
-    async fn begin_with(&self, token: Option<Token>) -> Begun {
-        let at = self.shared.now();
-        let connection = self
-            .link()
-            .connect()
-            .await
-            .map_err(|status| messages::error(&status));
+    async fn begin_with(&mut self, token: Option<Token>, common_name: &str) -> Begun {
+        let metadata = Metadata::draw(self.shared.plan.metadata, &mut self.random);
+        let (at, link) = (self.shared.now(), self.link());
+        let place = CERTIFIED
+            .iter()
+            .position(|it| *it == common_name && link.has_certificates());
+        let dialer = place.map_or(0, |place| place + 1);
+        let connection = match link.channel(dialer).reach().await {
+            Ok(()) => Ok(link.connection(dialer)),
+            Err(status) => Err(messages::error(&status)),
+        };
         Begun {
             at,
             token,
+            metadata,
+            dialer,
             connection,
         }
     }
@@ -156,8 +177,8 @@ impl Client {
         }
     }
 
-    async fn login_with(&self, user: &str, password: &str) -> Option<Token> {
-        let begun = self.begin_with(None).await;
+    async fn login_with(&mut self, user: &str, password: &str) -> Option<Token> {
+        let begun = self.begin_with(None, NOBODY).await;
         let request = Request::Admin(Admin::Login(user.to_owned(), password.to_owned()));
         let (reply, extra) = self.send(&begun, request).await;
         let login = Login {
@@ -196,7 +217,18 @@ impl Client {
 
     /// Makes a call and records it. `None` if the login before it has failed.
     pub(super) async fn try_call(&mut self, request: Request) -> Option<Reply> {
-        let begun = self.begin().await?;
+        self.call_within(TIMEOUT, request).await
+    }
+
+    /// The same for a client that waits for this time.
+    pub(super) async fn call_within(
+        &mut self,
+        timeout: Duration,
+        request: Request,
+    ) -> Option<Reply> {
+        let mut begun = self.begin().await?;
+        begun.metadata.timeout = timeout;
+        begun.metadata.has_deadline &= !matches!(request, Request::Observe(_));
         Some(self.send(&begun, request).await.0)
     }
 
@@ -204,8 +236,16 @@ impl Client {
         let mut extra = Extra::default();
         let reply = match &begun.connection {
             Ok(_) => {
+                let (sent, timeout) = (runtime::now(), begun.metadata.timeout);
                 let reply = Box::pin(perform(self.line(begun), &request, &mut extra)).await;
-                reply.map_err(|status| messages::error(&status))
+                let may_wait =
+                    timeout < TIMEOUT || matches!(request, Request::Lock(_) | Request::Campaign(_));
+                // The node's clock may be faster.
+                let is_over = may_wait && runtime::now() - sent >= timeout * 5 / 6;
+                reply.map_err(|status| match status.code() {
+                    Code::DeadlineExceeded | Code::Cancelled if is_over => Error::abandoned(),
+                    _ => messages::error(&status),
+                })
             }
             Err(error) => Err(error.clone()),
         };
@@ -216,7 +256,7 @@ impl Client {
 
     /// The connection of a call, if no other one was dialed since the call began.
     pub(super) fn same_connection(&self, begun: &Begun) -> Option<u32> {
-        self.link().still(*begun.connection.as_ref().ok()?)
+        Some(self.link().connection(begun.dialer)).filter(|newest| begun.connection == Ok(*newest))
     }
 
     pub(super) fn record(
@@ -229,10 +269,23 @@ impl Client {
         if result.as_ref().is_err_and(Error::is_of_token) {
             self.forget_token(begun);
         }
+        let name = begun
+            .dialer
+            .checked_sub(1)
+            .map_or(NOBODY, |place| CERTIFIED[place]);
+        let certificate = self
+            .link()
+            .has_certificates()
+            .then(|| Login::certificate(name));
         let call = Call {
             node: self.link().endpoint.name.clone(),
             connection,
-            login: begun.token.as_ref().map(|token| token.login.clone()),
+            login: begun
+                .token
+                .as_ref()
+                .map(|token| token.login.clone())
+                .or(certificate),
+            metadata: begun.metadata.to_string(),
             request,
             began: begun.at,
             ended: self.shared.now(),

@@ -72,16 +72,14 @@ impl Route {
     pub(super) async fn call(
         self,
         mut channel: Channel,
-        token: Option<&str>,
+        head: http::request::Builder,
         request: Vec<u8>,
     ) -> Result<Bytes, Status> {
         let Self(method, path) = self;
         let object = to_json(&request, method.request).expect("the request is well encoded");
-        let mut request = http::Request::post(format!("/v3/{path}"));
-        if let Some(token) = token {
-            request = request.header("authorization", token);
-        }
-        let request = request.body(tonic::body::Body::new(object.to_string()));
+        let request = head
+            .uri(format!("/v3/{path}"))
+            .body(tonic::body::Body::new(object.to_string()));
         let request = request.expect("a token is text");
         let (head, mut body) = channel.call(request).await?.into_parts();
         let mut text = Vec::new();

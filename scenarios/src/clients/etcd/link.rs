@@ -4,25 +4,26 @@
 //! compiled once for each of fifty methods.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
-use futures_util::stream::{self, BoxStream, Stream};
+use futures_util::stream::{self, BoxStream};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use prost::Message;
 use quorate::runtime;
-use quorate::transport::{Channel, ChannelOptions, Dial, LongLived, ResponseTimeout};
-use quorate_sim::cluster::client_address;
+use quorate::transport::{Channel, ChannelOptions, Dial, LongLived};
+use quorate_sim::cluster::{Dialer, client_address};
 use quorate_sim::host::HostId;
-use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::{Request, Status, Streaming};
+use tonic::codec::{DecodeBuf, Decoder};
+use tonic::codegen::Service as _;
+use tonic::{Status, Streaming};
 
 use super::json::Route;
+use super::metadata::{Encoding, Metadata};
 
 /// How long a client waits for a response. This is longer than several elections, and shorter than
 /// most faults.
@@ -48,14 +49,15 @@ impl Endpoint {
     }
 }
 
-/// The connection that all clients of a node share.
+/// The connections that all clients of a node share.
 pub(super) struct Link {
     pub(super) endpoint: Endpoint,
-    channel: Channel,
-    dials: Arc<AtomicU32>,
+    /// For each dialer, a channel and the count of its dials.
+    channels: Vec<(Channel, Arc<AtomicU32>)>,
 }
 
 struct CountingDial {
+    dialer: Dialer,
     address: String,
     dials: Arc<AtomicU32>,
 }
@@ -63,55 +65,60 @@ struct CountingDial {
 impl Dial for CountingDial {
     async fn dial(&self) -> io::Result<Box<dyn runtime::Stream>> {
         self.dials.fetch_add(1, Ordering::SeqCst);
-        runtime::connect(&self.address).await
+        self.dialer.connect(&self.address).await
     }
 }
 
 impl Link {
-    pub(super) fn new(endpoint: Endpoint) -> Self {
-        let options = ChannelOptions {
+    pub(super) fn new(endpoint: Endpoint, dialers: &[Dialer], is_etcd: bool) -> Self {
+        let options = || ChannelOptions {
             connect_timeout: Duration::from_secs(1),
             call_timeout: TIMEOUT,
-            // etcd closes a connection that pings more often.
-            keepalive_interval: Duration::from_secs(6),
+            // etcd closes a connection that pings more often than every 5 s. Elsewhere a dead
+            // connection has to be found within the 5 s of a recovery.
+            keepalive_interval: Duration::from_secs(if is_etcd { 6 } else { 3 }),
             keepalive_timeout: Duration::from_secs(2),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_millis(200),
         };
-        let dials = Arc::<AtomicU32>::default();
-        let dial = CountingDial {
-            address: endpoint.address.clone(),
-            dials: Arc::clone(&dials),
+        let channel = |dialer: &Dialer| {
+            let dials = Arc::<AtomicU32>::default();
+            let dial = CountingDial {
+                dialer: dialer.clone(),
+                address: endpoint.address.clone(),
+                dials: Arc::clone(&dials),
+            };
+            (Channel::new(dial, options()), dials)
         };
         Self {
+            channels: dialers.iter().map(channel).collect(),
             endpoint,
-            channel: Channel::new(dial, options),
-            dials,
         }
     }
 
-    /// Connects if there is no connection. Returns its number.
-    pub(super) async fn connect(&self) -> Result<u32, Status> {
-        self.channel.reach().await?;
-        Ok(self.dials.load(Ordering::SeqCst))
+    /// Whether certificates name the users of the connections.
+    pub(super) fn has_certificates(&self) -> bool {
+        self.channels.len() > 1
     }
 
-    /// The number of a connection, if no other one was dialed since.
-    pub(super) fn still(&self, connection: u32) -> Option<u32> {
-        Some(connection).filter(|known| *known == self.dials.load(Ordering::SeqCst))
+    pub(super) fn channel(&self, dialer: usize) -> &Channel {
+        &self.channels[dialer].0
+    }
+
+    /// The number of a dialer's newest connection. No other connection to the node has it.
+    pub(super) fn connection(&self, dialer: usize) -> u32 {
+        self.channels[dialer].1.load(Ordering::SeqCst) * self.channels.len() as u32 + dialer as u32
     }
 }
 
-/// The way of one call: its link and its metadata.
+/// The way of one call: its channel and its metadata.
 #[derive(Clone, Copy)]
 pub(super) struct Line<'a> {
-    pub(super) link: &'a Link,
+    pub(super) channel: &'a Channel,
     pub(super) token: Option<&'a str>,
-    pub(super) requires_leader: bool,
+    pub(super) metadata: &'a Metadata,
     /// Whether the timeout covers only the head of the response.
     pub(super) is_long: bool,
-    /// Whether a unary call goes through the JSON gateway.
-    pub(super) is_json: bool,
 }
 
 impl Line<'_> {
@@ -121,35 +128,43 @@ impl Line<'_> {
         method: &str,
         requests: BoxStream<'static, Bytes>,
     ) -> Result<Streaming<Bytes>, Status> {
-        let mut request = Request::new(Requests(requests));
-        request.extensions_mut().insert(ResponseTimeout(TIMEOUT));
-        if self.is_long {
-            request.extensions_mut().insert(LongLived);
-        }
-        let leader = self.requires_leader.then_some("true");
-        for (name, value) in [("token", self.token), ("hasleader", leader)] {
-            if let Some(value) = value.and_then(|value| value.parse().ok()) {
-                request.metadata_mut().insert(name, value);
-            }
-        }
         let package = if method.contains('.') {
             ""
         } else {
             "etcdserverpb."
         };
-        let path = format!("/{package}{method}")
-            .parse()
-            .expect("a method's name is a path");
-        let mut grpc = Grpc::new(self.link.channel.clone()).max_decoding_message_size(usize::MAX);
-        grpc.ready().await?;
-        Ok(grpc.streaming(request, path, Encoded).await?.into_inner())
+        let mut head = self
+            .metadata
+            .head(self.token, false)
+            .uri(format!("/{package}{method}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        if self.is_long {
+            head = head.extension(LongLived);
+        }
+        let request = head
+            .body(body(requests, self.metadata.encoding))
+            .expect("paths and tokens are text");
+        let (head, body) = self.channel.clone().call(request).await?.into_parts();
+        match Status::from_header_map(&head.headers) {
+            Some(status) if status.code() != tonic::Code::Ok => Err(status),
+            Some(_) => Ok(Streaming::new_empty(Encoded, body)),
+            None => Ok(Streaming::new_response(
+                Encoded,
+                body,
+                head.status,
+                None,
+                Some(usize::MAX),
+            )),
+        }
     }
 
     /// Makes a call with one request, and returns all its responses.
     pub(super) async fn all(self, method: &str, request: Vec<u8>) -> Result<Vec<Bytes>, Status> {
-        if let Some(route) = Route::of(method).filter(|_| self.is_json) {
-            let channel = self.link.channel.clone();
-            return Ok(vec![route.call(channel, self.token, request).await?]);
+        if let Some(route) = Route::of(method).filter(|_| self.metadata.encoding == Encoding::Json)
+        {
+            let head = self.metadata.head(self.token, true);
+            return Ok(vec![route.call(self.channel.clone(), head, request).await?]);
         }
         let mut stream = self.open(method, once(request)).await?;
         let mut responses = Vec::new();
@@ -177,45 +192,13 @@ pub(super) fn decode<M: Message + Default>(responses: &[Bytes]) -> Result<M, Sta
     Ok(message)
 }
 
-/// A stream whose type names no lifetime. With one, the compiler cannot prove that a call is
-/// `Send`.
-struct Requests(BoxStream<'static, Bytes>);
-
-impl Stream for Requests {
-    type Item = Bytes;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.0.poll_next_unpin(context)
-    }
+fn body(requests: BoxStream<'static, Bytes>, encoding: Encoding) -> tonic::body::Body {
+    let frames = requests.map(move |it| Ok::<_, Status>(Frame::data(encoding.frame(&it))));
+    tonic::body::Body::new(StreamBody::new(frames))
 }
 
-/// The codec of messages that are encoded already.
+/// The decoder that leaves messages encoded.
 struct Encoded;
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&item);
-        Ok(())
-    }
-}
 
 impl Decoder for Encoded {
     type Item = Bytes;

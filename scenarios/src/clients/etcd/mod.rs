@@ -17,19 +17,23 @@
 //! | `watching` | observers and other watchers |
 //! | `space` | the quota, its alarm, and the operator who ends the alarm |
 //! | `probing` | status and serializable reads at each node |
+//! | `idling` | calls and streams that outlast the timeouts of a node |
 //! | `client` | a client, which records its calls |
 //! | `shared` | what clients share |
 //! | `calls`, `messages` | requests and responses as etcd's messages |
 //! | `json` | the same messages through the JSON gateway |
+//! | `metadata` | headers, deadlines and encodings |
 //! | `link` | the connection to an [`Endpoint`] |
 
 mod actions;
 mod calls;
 mod client;
 mod draws;
+mod idling;
 mod json;
 mod link;
 mod messages;
+mod metadata;
 mod plan;
 mod probing;
 mod racing;
@@ -48,9 +52,10 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::etcd::{
-    Access, Admin, Conditions, Error, Header, Keys, Op, Plain, Put, Range, Recording, Request,
-    Response, Txn,
+    Access, Admin, Conditions, Error, Excuses, Header, Keys, Op, Plain, Put, Range, Recording,
+    Request, Response, Txn,
 };
+use quorate_sim::cluster::Dialer;
 use quorate_sim::seed::Seed;
 
 pub use self::link::Endpoint;
@@ -78,6 +83,9 @@ const EXPIRED_WITHIN: Duration = Duration::from_secs(20);
 /// How long a token of a node or of etcd lives by default.
 const TOKEN_LIFE: Duration = Duration::from_secs(300);
 
+/// The users that may have a certificate.
+pub const CERTIFIED: [&str; 2] = [ROOT, ANN];
+
 /// The cluster under test, and what it promises in this run.
 #[derive(Debug, Clone)]
 pub struct Target {
@@ -87,9 +95,11 @@ pub struct Target {
     pub limits: Limits,
     /// Whether the servers are etcd.
     pub is_etcd: bool,
-    /// Whether the run has no faults at all.
-    pub is_faultless: bool,
-    /// How much faster or slower a node's clock may run, in millionths. `None` if clocks may jump.
+    /// How a client without a user connects. If certificates name users, [`CERTIFIED`] follow.
+    pub dialers: Vec<Dialer>,
+    /// When and where faults may make calls fail.
+    pub excuses: Excuses,
+    /// How much faster or slower a node's clock may run, in millionths. `None` without a bound.
     pub drift_per_million: Option<u64>,
     /// The longest election timeout.
     pub election_timeout: Duration,
@@ -118,9 +128,15 @@ impl Traffic {
         let mut random = plan::random(seed);
         let mut plan = Plan::draw(&workload, &mut random);
         // The clients speak only HTTP/2, and etcd's gateway may not.
-        plan.json &= !target.is_etcd;
+        if target.is_etcd {
+            plan.metadata = 0;
+        }
         let shared = Shared {
-            links: target.endpoints.into_iter().map(Link::new).collect(),
+            links: target
+                .endpoints
+                .into_iter()
+                .map(|it| Link::new(it, &target.dialers, target.is_etcd))
+                .collect(),
             plan,
             token_life: target.limits.token_life(),
             started: runtime::now(),
@@ -144,7 +160,7 @@ impl Traffic {
                 (header.revision, workload.operations.unwrap_or(u64::MAX));
             state.recording.conditions = Conditions {
                 is_etcd: target.is_etcd,
-                is_faultless: target.is_faultless,
+                excuses: target.excuses,
                 drift_per_million: target.drift_per_million.map(|drift| drift.max(1)),
                 leases_restart: target.limits.restarts_leases(),
                 election_timeout: nanoseconds(target.election_timeout),
@@ -200,9 +216,12 @@ impl Traffic {
             .await;
 
         // A cluster that does not serve is a matter of liveness, which the caller judges.
-        let (root, deadline) = (&mut self.root, runtime::now() + time.converge);
+        let (root, deadline) = (&mut self.root, runtime::now() + time.converge + time.idle);
         if space::needs_operator(root) {
             space::clean_up(root, deadline).await;
+        }
+        if !time.idle.is_zero() {
+            idling::idle(root, time.idle).await;
         }
         if shared.plan.authentication {
             // The checks after the run have no user, so this gets its own time.

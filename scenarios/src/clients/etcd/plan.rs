@@ -63,10 +63,6 @@ pub(super) fn random(seed: Seed) -> Random {
 
 /// The traffic of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the seed draws each one on its own"
-)]
 pub(super) struct Plan {
     /// Each kind as often as its weight.
     pub(super) kinds: Vec<Kind>,
@@ -78,8 +74,8 @@ pub(super) struct Plan {
     /// Whether two observers go from node to node, so that nodes are also without any watcher.
     pub(super) observers_wander: bool,
     pub(super) observers_require_leader: bool,
-    /// Whether a third of the unary calls go through the JSON gateway.
-    pub(super) json: bool,
+    /// Each kind of unusual metadata is on one call in so many. No call has any if this is 0.
+    pub(super) metadata: u64,
 }
 
 impl Plan {
@@ -108,7 +104,7 @@ impl Plan {
             authentication,
             observers_wander: random.below(3) == 0,
             observers_require_leader: random.below(2) == 0,
-            json: random.below(2) == 0,
+            metadata: [16, 3, 3, 8][random.below(4) as usize],
         }
     }
 }

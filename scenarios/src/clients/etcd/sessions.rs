@@ -40,13 +40,32 @@ pub(super) async fn grant(client: &mut Client, ttl: i64) -> Option<i64> {
 
 /// Renews leases on one stream, and records each renewal as a call.
 pub(super) async fn renew_once(client: &mut Client, leases: &[i64]) -> Option<()> {
+    renew_slowly(client, leases, Duration::ZERO).await
+}
+
+/// The same on a stream that is silent for `pause` after each request but the last.
+pub(super) async fn renew_slowly(
+    client: &mut Client,
+    leases: &[i64],
+    pause: Duration,
+) -> Option<()> {
     let mut begun = client.begin().await?;
+    begun.metadata.timeout += pause * leases.len() as u32;
     let times: Vec<_> = leases.iter().map(|_| client.shared.now()).collect();
     let requests: Vec<bytes::Bytes> = leases
         .iter()
         .map(|id| LeaseKeepAliveRequest { id: *id }.encode_to_vec().into())
         .collect();
-    let requests = futures_util::stream::iter(requests).boxed();
+    let paced = move |(place, request)| async move {
+        if place > 0 && !pause.is_zero() {
+            runtime::sleep(pause).await;
+        }
+        request
+    };
+    let requests = futures_util::stream::iter(requests)
+        .enumerate()
+        .then(paced)
+        .boxed();
     let stream = client
         .line(&begun)
         .open("Lease/LeaseKeepAlive", requests)

@@ -52,7 +52,8 @@ impl Stream {
         first: Watcher,
         requires_leader: bool,
     ) -> Option<Self> {
-        let begun = client.begin().await?;
+        let mut begun = client.begin().await?;
+        (begun.metadata.requires_leader, begun.metadata.has_deadline) = (requires_leader, false);
         let (requests, mut queued) = mpsc::unbounded_channel();
         let _ = requests.send(encode(RequestUnion::CreateRequest(messages::watcher(
             &first,
@@ -60,7 +61,6 @@ impl Stream {
         let messages = vec![(client.shared.now(), Message::Create(first))];
         let queued = futures_util::stream::poll_fn(move |context| queued.poll_recv(context));
         let line = Line {
-            requires_leader,
             is_long: true,
             ..client.line(&begun)
         };

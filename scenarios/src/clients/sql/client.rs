@@ -12,12 +12,18 @@ use quorate_jepsen_style::random::Random;
 use quorate_sim::cluster::SqlPort;
 
 use super::record::{Call, Clock, Error, NOT_SENT, Recorder, Statement, WITHDRAWN};
+use super::script;
 use super::stream::{Head, Stream};
 use super::transaction::{Style, Transaction, ballast};
 use crate::scenario::{Sql, SqlWorkload};
 
 /// More bytes than one part of a change holds in production.
 const LARGE_BYTES: u64 = 560_000;
+
+/// The requests of a long transaction, and the pause after each. A node allows 30 s and 1 s.
+const LONG: (usize, Duration) = (30, Duration::from_millis(500));
+/// The longest pause between two transactions of a stream. A node allows 60 s.
+const LONGEST_PAUSE: Duration = Duration::from_secs(50);
 
 pub(super) struct Client {
     recorder: Arc<Recorder>,
@@ -72,10 +78,48 @@ impl Client {
         }
     }
 
+    /// Holds the write turn for long if it `is_holder`, and else waits for it. Then leaves the
+    /// stream idle for the rest of `time`, and uses it again.
+    pub(super) async fn idle(mut self, is_holder: bool, time: Duration) {
+        let end = runtime::now() + time;
+        if !is_holder {
+            runtime::sleep(LONG.1).await;
+        }
+        let mut requests = if is_holder { LONG.0 } else { 1 };
+        loop {
+            let (call, is_last) = (self.begin(), runtime::now() >= end);
+            let transaction = Transaction::long(call.number(), std::mem::replace(&mut requests, 1));
+            self.transact(call, transaction).await;
+            if is_last {
+                return;
+            }
+            runtime::sleep(end.since(runtime::now()).min(LONGEST_PAUSE)).await;
+        }
+    }
+
     /// Writes and reads in each workload, and then reads the whole database. Each transaction is
-    /// repeated until it succeeds, but all together take no longer than `bound`.
+    /// repeated until it succeeds, but all together take no longer than `bound`. First of all, each
+    /// node is asked for the rows of the scripts.
     pub(super) async fn audit(mut self, workloads: &[SqlWorkload], bound: Duration) {
         let deadline = runtime::now() + bound;
+        let (mut asked, mut is_read) = (0, false);
+        while asked < self.ports.len() || !is_read {
+            if runtime::now() >= deadline {
+                return;
+            }
+            if asked >= self.ports.len() {
+                runtime::sleep(Duration::from_millis(200)).await;
+            }
+            self.stream.port = self.ports[asked % self.ports.len()].clone();
+            is_read |= self
+                .run(
+                    self.begin(),
+                    "script-rows",
+                    vec![script::execute(script::ALL_ROWS)],
+                )
+                .await;
+            asked += 1;
+        }
         let drawn = workloads.iter().flat_map(|it| [(*it, true), (*it, false)]);
         for drawn in Vec::from_iter(drawn.map(Some).chain([None])) {
             loop {
@@ -103,8 +147,16 @@ impl Client {
         if let Some(id) = earlier_id.filter(|_| self.one_in(2)) {
             (call.operation.function, call.id) = ("outcome".into(), Some(id));
             call.operation.input = i64::from(id).into();
+            call.takes_turn = true;
+            call.stream_used = self.stream.used.replace(call.span().0);
             let committed = self.stream.outcome(id).await;
             self.end(call, committed.map(Value::from), false);
+            return;
+        }
+        if earlier_id.is_none() && self.one_in(5) {
+            let requests = script::draw(number, &mut self.random);
+            call.takes_turn = true;
+            self.run(call, "script", requests).await;
             return;
         }
         let writes = earlier_id.is_some() || self.random.below(5) < 3;
@@ -123,6 +175,25 @@ impl Client {
         Call::new(self.process, "", self.recorder.moment(self.clock))
     }
 
+    /// Runs a script on a stream of its own and records it. Returns whether it has got results.
+    async fn run(
+        &mut self,
+        mut call: Call,
+        function: &str,
+        requests: Vec<serde_json::Value>,
+    ) -> bool {
+        let head = Head {
+            closes: true,
+            ..Head::default()
+        };
+        let results = self.stream.fork().pipeline(requests.clone(), head).await;
+        (call.operation.function, call.script.requests) = (function.into(), requests);
+        let result = results.map(|results| call.script.results = results);
+        let (is_ok, may_commit) = (result.is_ok(), call.takes_turn);
+        self.end(call, result.map(|()| Value::Nil), may_commit);
+        is_ok
+    }
+
     /// Runs a transaction and records it. Returns whether it has succeeded.
     async fn transact(&mut self, mut call: Call, transaction: Transaction) -> bool {
         let function = match (transaction.function, call.is_stale) {
@@ -136,6 +207,7 @@ impl Client {
         let has_own_stream = call.is_stale || call.id.is_some();
         let closes = has_own_stream || self.one_in(8);
         let kept = has_own_stream.then(|| self.take_stream());
+        call.stream_used = self.stream.used.replace(call.span().0);
         let mut has_ended = false;
         let sent = self.send(&mut call, &transaction, closes, &mut has_ended);
         let result = Box::pin(sent).await.map(|()| transaction.output(&call));
@@ -161,6 +233,8 @@ impl Client {
             true => "BEGIN",
             false => "BEGIN TRANSACTION READONLY",
         };
+        call.takes_turn = transaction.writes
+            || begin == "BEGIN" && !call.is_stale && transaction.style != Style::Single;
         let statements = &transaction.statements[..];
         let (before, rest, after) = match transaction.style {
             Style::Single => (None, statements.to_vec(), None),
@@ -170,8 +244,12 @@ impl Client {
                     let before = (place == 0).then_some(begin);
                     self.request(call, (before, statement, None), false).await?;
                     self.wander();
+                    if call.is("long") && place > 0 {
+                        runtime::sleep(LONG.1).await;
+                    }
                 }
                 if self.one_in(40) {
+                    call.is_lost = true;
                     self.take_stream();
                     return Err(Error::new(WITHDRAWN, "the client went away"));
                 }
@@ -202,6 +280,7 @@ impl Client {
             id: call.id,
             closes,
         };
+        call.nodes.insert(self.stream.port.host);
         let response = self.stream.batch(&all, head).await;
         let results = response.as_deref().unwrap_or_default();
         for (place, sql) in (usize::from(before.is_some())..).zip(statements) {

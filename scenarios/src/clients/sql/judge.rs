@@ -1,10 +1,11 @@
 //! The verdict over the calls of a run. The first check that does not pass decides.
 //!
-//! 1. Each error is one that its call may get. No client hears "locked".
+//! 1. Each error is one that its call may get, and an outage has [an excuse](super::outages).
+//!    No client hears "locked".
 //! 2. The checkers of `jepsen-style` find the lists strictly serializable, and the total constant.
 //! 3. The table of commits has each acknowledged commit once, and no failed one. It agrees with all
 //!    that was said about transaction ids, and with real time.
-//! 4. [The shadow](super::shadow) gives the same results.
+//! 4. [The shadow](super::shadow) and [the interpreter](super::interpreter) give the same results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,21 +14,9 @@ use quorate_jepsen_style::check::simple::bank::{Bank, Overdraft};
 use quorate_jepsen_style::check::{Checker as _, Report, Verdict};
 use quorate_jepsen_style::history::{History, Operation, Outcome, Process};
 
-use super::record::{Call, Error, NO_RESPONSE, NOT_SENT, Record, WITHDRAWN};
-use super::shadow;
+use super::record::{Call, Error, PARTLY_COMMITTED, Record, WITHDRAWN};
 use super::transaction::TOTAL;
-
-/// The errors that any call may get while faults strike.
-const OUTAGES: [&str; 8] = [
-    NOT_SENT,
-    NO_RESPONSE,
-    WITHDRAWN,
-    "OUTCOME_UNKNOWN",
-    "STREAM_EXPIRED",
-    "TOO_MANY_REQUESTS",
-    "TRANSACTION_TIMEOUT",
-    "UNAVAILABLE",
-];
+use super::{interpreter, shadow};
 
 impl Record {
     /// Judges all calls. A cluster that `has_converged` must have served the last transactions.
@@ -42,7 +31,8 @@ impl Record {
             let reason = format!("no database was created, although no fault struck: {reason}");
             return Err(Report::fail(reason));
         }
-        self.calls.iter().try_for_each(errors)?;
+        self.calls.iter().try_for_each(|call| errors(self, call))?;
+        interpreter::compare(&self.calls)?;
         let audit = self.calls.iter().rfind(|it| it.is("audit"));
         let rows = audit
             .filter(|it| it.error.is_none())
@@ -112,7 +102,14 @@ impl Record {
 /// A failure that shows a call with its statements.
 pub(super) fn blame(call: &Call, reason: String) -> Report {
     let statements = call.statements.iter().map(|it| format!("  {}", it.sql));
-    let lines = std::iter::once(line(call)).chain(statements);
+    let requests = call
+        .script
+        .requests
+        .iter()
+        .map(|it| format!("  {:.2000}", it.to_string()));
+    let lines = std::iter::once(line(call))
+        .chain(statements)
+        .chain(requests);
     Report::fail(reason)
         .blaming(&call.operation)
         .with_evidence(lines)
@@ -130,7 +127,7 @@ fn line(call: &Call) -> String {
     format!("call {number}{id} of {}{error}", call.operation)
 }
 
-fn errors(call: &Call) -> Result<(), Report> {
+fn errors(record: &Record, call: &Call) -> Result<(), Report> {
     let Some(Error { code, message }) = &call.error else {
         return match call.is("use-dropped") {
             true => Err(blame(
@@ -145,16 +142,16 @@ fn errors(call: &Call) -> Result<(), Report> {
         "ALREADY_COMMITTED" | "GIVEN_UP" => call.id.is_some(),
         // The shadow knows whether the account had too little.
         "SQLITE_CONSTRAINT" => call.is("transfer"),
-        // A stale read may find a state from before the database or its tables.
-        "UNAUTHORIZED" => call.is_stale || call.is("use-dropped"),
-        "SQLITE_ERROR" => call.is_stale && message.starts_with("no such table"),
-        code => OUTAGES.contains(&code),
+        "UNAUTHORIZED" => record.may_lag(call) || call.is("use-dropped"),
+        "SQLITE_ERROR" => record.may_lag(call) && message.starts_with("no such table"),
+        PARTLY_COMMITTED if !call.is("script") => false,
+        code => code == WITHDRAWN || record.is_excused(call, code),
     };
     match is_allowed {
         true => Ok(()),
         false => Err(blame(
             call,
-            format!("error {code} is not allowed: {message}"),
+            format!("error {code} is not allowed at that node and time: {message}"),
         )),
     }
 }
@@ -231,6 +228,7 @@ fn real_time(calls: &[Call], places: &BTreeMap<u32, usize>) -> Result<(), Report
 
 #[cfg(test)]
 mod tests {
+    use quorate_jepsen_style::check::etcd::{Cause, Excuses};
     use quorate_jepsen_style::history::{Moment, Value};
     use quorate_jepsen_style::random::Random;
     use quorate_sim::host::HostId;
@@ -270,7 +268,7 @@ mod tests {
         }
         Record {
             calls: calls.into_values().collect(),
-            unprepared: None,
+            ..Record::default()
         }
     }
 
@@ -296,6 +294,21 @@ mod tests {
         assert_eq!(reason(&SERIAL, unknown), "");
         let stale = |calls: &mut Vec<Call>| calls[3].is_stale = true;
         assert_eq!(reason(&[0, 1, 3, 2, 4], stale), "");
+    }
+
+    #[test]
+    fn outage_fails_without_a_fault_on_its_path() {
+        for (node, verdict) in [("n1", Verdict::Pass), ("n2", Verdict::Fail)] {
+            let mut record = Record {
+                excuses: Excuses::NONE,
+                ..record(&SERIAL)
+            };
+            fail(&mut record.calls[2], "OUTCOME_UNKNOWN", "");
+            record
+                .excuses
+                .add(Cause::Leader, Some(node.to_owned()), (0, u64::MAX));
+            assert_eq!(record.judge(true).verdict, verdict);
+        }
     }
 
     #[test]

@@ -9,17 +9,23 @@
 //! | file | noun |
 //! |---|---|
 //! | `transaction` | the tables, and the transactions that the seed draws |
+//! | `script` | pipelines from the grammar of the protocol |
 //! | `stream` | libSQL's protocol, as a client speaks it |
 //! | `client` | a client, which runs transactions and asks for unknown outcomes |
 //! | `operator` | creates and drops other databases meanwhile |
 //! | `record` | the [`Record`] of all calls |
 //! | `judge` | the verdict: errors, isolation, and the order of commits |
+//! | `outages` | the faults that explain an error |
+//! | `interpreter` | the same scripts on a plain SQLite |
 //! | `shadow` | the same statements on one plain SQLite |
 
 mod client;
+mod interpreter;
 mod judge;
 mod operator;
+mod outages;
 mod record;
+mod script;
 mod shadow;
 mod stream;
 mod transaction;
@@ -87,28 +93,44 @@ impl Clients {
                 return Some(Self { recorder, ended });
             }
         };
-        cluster.send_errands(operator::errand(Arc::clone(&recorder)));
+        cluster.send_errands(operator::errand(Arc::clone(&recorder), cluster.dialer()));
 
         let options = cluster.options();
         let machines = (1..=options.nodes + options.reserve).map(HostId::new);
         let machines = machines.filter(|host| !cluster.is_worker(*host));
-        let ports = Vec::from_iter(machines.map(|host| SqlPort::of(host, TIMEOUT)));
+        let ports = |timeout| {
+            Vec::from_iter(
+                machines
+                    .clone()
+                    .map(|host| SqlPort::of(&cluster.dialer(), host, timeout)),
+            )
+        };
+        let (ports, patient_ports) = (ports(TIMEOUT), ports(Duration::from_secs(60)));
         let world = cluster.world();
         world.plug(HOST, Arc::new(|| Box::pin(async {})));
         let _ = world.start(HOST);
-        let (began, time, shared) = (world.now(), scenario.time, Arc::clone(&recorder));
+        let (began, time, shared) = (world.now(), setup.times(), Arc::clone(&recorder));
         let ended = world.spawn(HOST, async move {
             let clock = record::Clock::showing(began);
-            let mut client = |place: usize| {
+            let mut client = |ports: &Vec<SqlPort>, place: usize| {
                 let stream = Stream::new(ports[place % ports.len()].clone(), token.clone());
                 let random = Random::new(random.bits());
                 Client::new(Arc::clone(&shared), clock, ports.clone(), stream, random)
             };
-            let auditor = client(0);
-            let clients = Vec::from_iter((0..settings.clients as usize).map(client));
+            let auditor = client(&ports, 0);
+            let clients =
+                Vec::from_iter((0..settings.clients as usize).map(|place| client(&ports, place)));
             let work = |client: Client| runtime::spawn(client.work(settings.clone(), time.healed));
             let works = Vec::from_iter(clients.into_iter().map(work));
             join_all(works).await;
+            if !time.idle.is_zero() {
+                // The last transfer of leadership would excuse the waits.
+                runtime::sleep(TIMEOUT * 2).await;
+                let idle = |place| {
+                    runtime::spawn(client(&patient_ports, place).idle(place == 0, time.idle))
+                };
+                join_all(Vec::from_iter((0..=ports.len()).map(idle))).await;
+            }
             Box::pin(auditor.audit(&settings.workloads, time.converge)).await;
         });
         Some(Self { recorder, ended })

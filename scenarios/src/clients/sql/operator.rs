@@ -10,7 +10,7 @@ use quorate::node::NodeHandle;
 use quorate::proto::admin::{ManageSqlRequest, SqlTask};
 use quorate::runtime;
 use quorate_jepsen_style::history::Value;
-use quorate_sim::cluster::{Errand, SqlPort};
+use quorate_sim::cluster::{Dialer, Errand, SqlPort};
 use quorate_sim::host::HostId;
 use tonic::Code;
 
@@ -31,6 +31,7 @@ pub(super) struct Tenants {
 
 /// One errand on one node.
 struct Visit {
+    dialer: Dialer,
     recorder: Arc<Recorder>,
     host: HostId,
     node: Weak<NodeHandle>,
@@ -39,13 +40,14 @@ struct Visit {
 }
 
 /// Errands that create or drop one database each, until the heal.
-pub(super) fn errand(recorder: Arc<Recorder>) -> Errand {
+pub(super) fn errand(recorder: Arc<Recorder>, dialer: Dialer) -> Errand {
     Box::new(move |host, node, now| {
-        let recorder = Arc::clone(&recorder);
+        let (recorder, dialer) = (Arc::clone(&recorder), dialer.clone());
         Box::pin(async move {
             let process = recorder.state().tenants.process.take();
             let mut visit = Visit {
                 process: process.unwrap_or_else(|| recorder.process()),
+                dialer,
                 recorder,
                 host,
                 node,
@@ -111,7 +113,10 @@ impl Visit {
 
     async fn query(&mut self, function: &str, name: &str, token: &str, sql: &str) {
         let call = self.begin(function, name);
-        let mut stream = Stream::new(SqlPort::of(self.host, TIMEOUT), token.to_owned());
+        let mut stream = Stream::new(
+            SqlPort::of(&self.dialer, self.host, TIMEOUT),
+            token.to_owned(),
+        );
         let head = Head {
             closes: true,
             ..Head::default()

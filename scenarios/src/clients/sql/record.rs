@@ -1,14 +1,16 @@
 //! The record of all calls of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate::runtime::{self, Instant};
+use quorate_jepsen_style::check::etcd::{Excuses, Time};
 use quorate_jepsen_style::history::{Details, History, Moment, Operation, Outcome, Process, Value};
 use quorate_sim::host::HostId;
 
 use super::operator::Tenants;
+use super::script::Script;
 use crate::clients::heal::Heal;
 
 /// The rows of a result. Each value is text, and NULL is the empty one.
@@ -20,6 +22,8 @@ pub(super) const NOT_SENT: &str = "NOT_SENT";
 pub(super) const NO_RESPONSE: &str = "NO_RESPONSE";
 /// The code of a transaction that its client has rolled back or abandoned.
 pub(super) const WITHDRAWN: &str = "WITHDRAWN";
+/// The code of a request of which only the earlier transactions have committed.
+pub(super) const PARTLY_COMMITTED: &str = "PARTLY_COMMITTED";
 
 /// The error of a request or of a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +42,7 @@ impl Error {
 
     /// Whether a commit with this error may have taken effect.
     pub(super) fn is_open(&self) -> bool {
-        ["OUTCOME_UNKNOWN", NO_RESPONSE].contains(&self.code.as_str())
+        ["OUTCOME_UNKNOWN", PARTLY_COMMITTED, NO_RESPONSE].contains(&self.code.as_str())
     }
 }
 
@@ -52,6 +56,7 @@ pub(super) struct Statement {
 
 /// A transaction, a question for an outcome, or a command of the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Call {
     /// The order of its invocation is the number of the call, which the table of commits has.
     pub(super) operation: Operation,
@@ -62,6 +67,16 @@ pub(super) struct Call {
     /// The transaction id that it had or asked for.
     pub(super) id: Option<u32>,
     pub(super) error: Option<Error>,
+    /// The pipeline, if the call is a script.
+    pub(super) script: Script,
+    /// The nodes that got its requests.
+    pub(super) nodes: BTreeSet<HostId>,
+    /// When the call before it on its stream began.
+    pub(super) stream_used: Option<Time>,
+    /// Whether it may have taken the write turn of the clients' database.
+    pub(super) takes_turn: bool,
+    /// Whether its client has lost or left the stream, perhaps inside a transaction.
+    pub(super) is_lost: bool,
 }
 
 impl Call {
@@ -84,6 +99,11 @@ impl Call {
             is_stale: false,
             id: None,
             error: None,
+            script: Script::default(),
+            nodes: BTreeSet::new(),
+            stream_used: None,
+            takes_turn: false,
+            is_lost: false,
         }
     }
 
@@ -98,6 +118,7 @@ impl Call {
             node: node.to_string().into(),
             ..Details::default()
         };
+        self.nodes.insert(node);
         match result {
             Ok(output) => self.operation.output = output,
             Err(error) => {
@@ -106,10 +127,18 @@ impl Call {
                     false => Outcome::Failed,
                 };
                 details.error = format!("{}: {}", error.code, error.message).into();
+                self.is_lost |= error.is_open()
+                    || [NOT_SENT, "UNAVAILABLE", "STREAM_EXPIRED"].contains(&&*error.code);
                 self.error = Some(error);
             }
         }
         (self.operation.ended, self.operation.details) = (Some(ended), Some(Box::new(details)));
+    }
+
+    /// When the call began and ended.
+    pub(super) fn span(&self) -> (Time, Time) {
+        let Operation { invoked, ended, .. } = self.operation;
+        (invoked.nanoseconds, ended.unwrap_or(invoked).nanoseconds)
     }
 
     pub(super) fn number(&self) -> u32 {
@@ -147,6 +176,8 @@ pub struct Record {
     pub(super) calls: Vec<Call>,
     /// Why the databases could not be created.
     pub(super) unprepared: Option<String>,
+    /// When and where faults may make calls fail.
+    pub(crate) excuses: Excuses,
 }
 
 impl Record {

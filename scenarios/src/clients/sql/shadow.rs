@@ -54,7 +54,7 @@ pub(super) fn compare(calls: &[Call], commits: &[&Call]) -> Result<(), Report> {
     }
 }
 
-fn broken(error: &rusqlite::Error) -> Report {
+pub(super) fn broken(error: &rusqlite::Error) -> Report {
     Report::unknown(format!("the shadow does not work: {error}"))
 }
 

@@ -18,6 +18,8 @@ pub(super) struct Stream {
     pub(super) port: SqlPort,
     token: String,
     baton: Value,
+    /// When the last call on this stream began.
+    pub(super) used: Option<u64>,
 }
 
 /// What a request says besides its statements.
@@ -35,6 +37,7 @@ impl Stream {
             port,
             token,
             baton: Value::Null,
+            used: None,
         }
     }
 
@@ -82,8 +85,20 @@ impl Stream {
     }
 
     async fn request(&mut self, request: Value, head: Head) -> Result<Value, Error> {
-        let close = head.closes.then(|| json!({"type": "close"}));
-        let requests = Vec::from_iter(std::iter::once(request).chain(close));
+        let result = &self.pipeline(vec![request], head).await?[0];
+        match result["type"].as_str() {
+            Some("ok") => Ok(result["response"].clone()),
+            _ => Err(error(&result["error"])),
+        }
+    }
+
+    /// Sends requests together, and returns the list of their results.
+    pub(super) async fn pipeline(
+        &mut self,
+        mut requests: Vec<Value>,
+        head: Head,
+    ) -> Result<Value, Error> {
+        requests.extend(head.closes.then(|| json!({"type": "close"})));
         let pipeline = json!({"baton": self.baton.take(), "requests": requests});
         let sent = self
             .port
@@ -93,12 +108,7 @@ impl Stream {
             false => Error::new(NO_RESPONSE, status.message()),
         })?;
         self.baton = body["baton"].clone();
-        let result = &body["results"][0];
-        match result["type"].as_str() {
-            Some("ok") => Ok(result["response"].clone()),
-            Some(_) => Err(error(&result["error"])),
-            None => Err(error(&body)),
-        }
+        body.get("results").cloned().ok_or_else(|| error(&body))
     }
 }
 

@@ -22,6 +22,7 @@ pub(super) const SCHEMA: &str = "BEGIN;
     CREATE TABLE elements (id INTEGER PRIMARY KEY, list, element, place REFERENCES commits);
     CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance CHECK (balance >= 0));
     CREATE TABLE ballast (id INTEGER PRIMARY KEY, body);
+    CREATE TABLE scripts (script, id, value, PRIMARY KEY (script, id));
     CREATE TRIGGER transfer AFTER INSERT ON commits WHEN new.amount > 0 BEGIN
         UPDATE accounts SET balance = balance + new.amount WHERE id = new.target;
         UPDATE accounts SET balance = balance - new.amount WHERE id = new.source;
@@ -90,6 +91,16 @@ impl Transaction {
             drawn.statements.extend(extra(number, random));
         }
         drawn
+    }
+
+    /// A transaction that keeps the write turn for so many requests.
+    pub(super) fn long(number: u32, requests: usize) -> Self {
+        let mut statements = vec![entry(number)];
+        statements.resize(requests, LENGTH.to_owned());
+        Self {
+            writes: true,
+            ..Self::reading("long", Style::Interactive, statements)
+        }
     }
 
     pub(super) fn audit() -> Self {

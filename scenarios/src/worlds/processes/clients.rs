@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate::raft::timing::config::{LONGEST_HEARTBEAT, Timing};
+use quorate_jepsen_style::check::etcd::Excuses;
 use quorate_jepsen_style::history::History;
+use quorate_sim::cluster::Dialer;
 use tokio::sync::oneshot;
 
 use super::Program;
@@ -32,7 +34,12 @@ pub(super) fn start(
         endpoints: cluster.nodes().into_iter().map(Endpoint::of).collect(),
         limits: Limits::default(),
         is_etcd: program.is_etcd(),
-        is_faultless: setup.kinds().is_empty(),
+        dialers: vec![Dialer::default()],
+        excuses: if setup.kinds().is_empty() {
+            Excuses::NONE
+        } else {
+            Excuses::Unknown
+        },
         // Nodes and clients read the same clock.
         drift_per_million: Some(0),
         election_timeout: election_timeout(timing),

@@ -78,7 +78,7 @@ fn new_leader_does_not_give_back_the_time_that_an_heir_has_counted() {
         .after(5 * SECOND);
     story = left(story, 25);
     left(story.clone(), 29).passes();
-    story.recording.conditions.is_faultless = true;
+    story.recording.conditions.excuses = Excuses::NONE;
     left(story.clone(), 26).passes();
     left(story, 29).fails("has got its time back");
 }

@@ -130,7 +130,7 @@ fn token_ends_on_expiry_or_a_new_password_but_not_on_the_same_password() {
     ];
     let mut story = calls.into_iter().fold(Story::new(), admin);
     let conditions = &mut story.recording.conditions;
-    (conditions.is_faultless, conditions.token_life) = (true, SECOND);
+    (conditions.excuses, conditions.token_life) = (Excuses::NONE, SECOND);
     story.login = Some(Login {
         user: "root".into(),
         began: story.now,
