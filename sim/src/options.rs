@@ -148,6 +148,9 @@ impl Options {
         let of_operators = [Kind::Restart, Kind::Lead];
         options.faults.extend(Self::some(&of_operators, 0.4, seed));
         options.faults.extend(Self::some(&[Kind::Move], 0.2, seed));
+        options
+            .faults
+            .extend(Self::some(&[Kind::RotateCa], 0.25, seed));
         // An overload costs seconds of CPU time.
         options
             .faults
@@ -438,7 +441,7 @@ mod tests {
         let faults = all.iter().flat_map(|options| &options.faults);
         let drawn: BTreeSet<Kind> = faults.map(|(kind, _)| *kind).collect();
         let never: Vec<Kind> = Kind::all().filter(|kind| !drawn.contains(kind)).collect();
-        assert_eq!(never, [Kind::RotateCa, Kind::IgnoredSyncs]);
+        assert_eq!(never, [Kind::IgnoredSyncs]);
         let sizes: BTreeSet<u16> = all.iter().map(|options| options.nodes).collect();
         assert_eq!(sizes, BTreeSet::from([3, 4, 5]));
         for options in &all {

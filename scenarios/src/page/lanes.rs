@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use quorate_reports::document::{Component, Fault, Impairment, LogLine, Node, Role, Span};
 
+use crate::scenario::names::{BRANCHED, TRIGGERED};
+
 /// Events that end an impairment of a disk, a clock or a processor.
 const OVER: [&str; 3] = ["disk-over", "clock-over", "machine-over"];
 
@@ -251,7 +253,14 @@ impl Lanes {
             .last()
             .is_some_and(|fault| fault.from == at && fault.what.starts_with(event.kind));
         if !is_fault && !NOISE.contains(&event.kind) && !OVER.contains(&event.kind) {
-            let detail = event.detail.split_once('{').map_or("", |(_, rest)| rest);
+            let detail = event.detail.split_once('{').map_or(
+                if [BRANCHED, TRIGGERED].contains(&event.kind) {
+                    event.detail
+                } else {
+                    ""
+                },
+                |(_, rest)| rest,
+            );
             let detail = detail.trim_end().trim_end_matches('}').trim();
             self.log.push(LogLine {
                 at,

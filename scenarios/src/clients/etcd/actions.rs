@@ -12,6 +12,7 @@ use quorate_jepsen_style::check::etcd::{
 use super::client::Client;
 use super::shared::Phase;
 use super::{racing, registers, sessions, space, transfers, users, watching};
+use crate::clients::heal::Heal;
 use crate::scenario::RequestKind as Kind;
 
 /// The most watch streams, renewers, locks and elections that run at a time, of each kind.
@@ -19,10 +20,11 @@ pub(super) const SESSIONS: u32 = 4;
 
 /// Draws and performs requests until the run ends. A client mostly stays at its node, also on the
 /// wrong side of a cut.
-pub(super) async fn work(mut client: Client, pause: Duration) {
+pub(super) async fn work(mut client: Client, pause: Duration, heal: Heal) {
     let shared = Arc::clone(&client.shared);
     loop {
         client.idle(2 * pause.as_millis() as u64).await;
+        heal.vary(&mut client.random);
         let is_held_back = client.is_active() && shared.state().is_far_ahead();
         if is_held_back {
             runtime::sleep(Duration::from_millis(50)).await;

@@ -203,7 +203,7 @@ impl Traffic {
     /// are repeated for `time.converge` at most. At the end authentication is off again.
     pub async fn run(mut self, time: Times, heal: Heal) -> Recording {
         let shared = Arc::clone(&self.root.shared);
-        let observers = self.start();
+        let observers = self.start(&heal);
         while !heal.has_happened() {
             runtime::sleep(Duration::from_millis(50)).await;
         }
@@ -244,7 +244,7 @@ impl Traffic {
     }
 
     /// Starts all clients. Returns the number of observers.
-    fn start(&mut self) -> usize {
+    fn start(&mut self, heal: &Heal) -> usize {
         let (root, clients) = (&mut self.root, self.workload.clients);
         let (nodes, wander) = (root.shared.links.len(), root.shared.plan.observers_wander);
         let observers = if wander { 2 } else { nodes };
@@ -267,6 +267,7 @@ impl Traffic {
             tasks.push(Box::pin(actions::work(
                 at(place),
                 self.workload.pause * clients,
+                heal.clone(),
             )));
         }
         tasks.into_iter().for_each(|task| root.spawn(task));

@@ -64,6 +64,7 @@ impl Client {
             } else if runtime::now() >= end {
                 return;
             }
+            self.recorder.heal.vary(&mut self.random);
             // The clients begin together, so that they wait for the turn and share log entries.
             if !self.one_in(3) {
                 runtime::next_round(settings.pause * settings.clients * 3 / 2).await;
