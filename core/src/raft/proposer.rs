@@ -11,6 +11,7 @@
 //! are not used.
 
 use std::mem::take;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -56,6 +57,8 @@ const BATCH_RESPONSE_BYTES: usize = 64 << 20;
 /// The most batches in flight. With more, each batch would stay small. With fewer, batches would
 /// wait for each other's fsyncs.
 const BATCHES: usize = 4;
+/// How often a slow batch checks whether its leader still leads.
+const LEADER_CHECK: Duration = Duration::from_millis(250);
 
 /// Why a command got no response from the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -366,7 +369,17 @@ impl ProposerShared {
                 }
                 batch
             };
-            self.carry(batch).await;
+            let leader = self.raft.current_leader().await;
+            let mut carrying = pin!(self.carry(batch));
+            while runtime::timeout(LEADER_CHECK, &mut carrying).await.is_err() {
+                // A deposed leader whose disk stalls responds only at the deadline. Until then its
+                // batches must not keep later commands from the next leader.
+                if self.raft.current_leader().await != leader {
+                    self.lane.lock().batches -= 1;
+                    Self::start_batch(&self);
+                    return carrying.await;
+                }
+            }
         }
     }
 
