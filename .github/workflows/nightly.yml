@@ -178,7 +178,7 @@ jobs:
           chmod +x reports
           find shards -name 'soak-*.json' -exec ./reports merge --out night {} + |
             tee -a "$GITHUB_STEP_SUMMARY"
-          mkdir memory && cp night/soak.json memory/last-night.json
+          mkdir memory && cp night/soak.json memory
       - uses: actions/cache/save@v4
         with:
           path: memory

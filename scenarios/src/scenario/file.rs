@@ -66,7 +66,13 @@ impl Scenario {
         let source = path.display().to_string();
         #[expect(clippy::disallowed_methods, reason = "a real file, read before a run")]
         match std::fs::read_to_string(path) {
-            Ok(text) => Self::parse(&source, &text, kinds),
+            Ok(text) => Self::parse(&source, &text, kinds).map(|mut scenario| {
+                // A soak knows its scenarios by name.
+                if super::catalog::text(&scenario.name).is_some() {
+                    scenario.name += ".toml";
+                }
+                scenario
+            }),
             Err(error) => Err(Refusal {
                 source,
                 line: None,
@@ -166,6 +172,12 @@ impl Scenario {
             let why = "is not allowed where the cluster has to refuse every request";
             return Err(wrong("sql.workloads", why));
         }
+        if self.expect == Expect::Refusal && self.listed.is_empty() {
+            return Err(wrong(
+                "expect",
+                "needs listed faults that no cluster survives",
+            ));
+        }
         within("faults.rounds", faults.rounds, 1..=100)?;
         within("faults.faultless", faults.faultless.unwrap_or(1), 1..=100)?;
         within("faults.every", faults.every, MILLISECOND..=DAY)?;
@@ -194,6 +206,13 @@ impl Scenario {
         for (index, point) in self.points.iter().enumerate() {
             let key = |name| format!("point.{index}.{name}");
             within(&key("at"), point.at, Duration::ZERO..=time.faults)?;
+            // The rule of progress excuses no task that waits.
+            let longest = if point.effect == Effect::Crash {
+                DAY
+            } else {
+                SECOND
+            };
+            within(&key("lasts"), point.lasts, Duration::ZERO..=longest)?;
             let source = match point.effect {
                 Effect::Fail => Source::Failure,
                 Effect::Wait | Effect::Crash => Source::Point,
@@ -229,7 +248,7 @@ impl Scenario {
         offered(&key("kind"), listed.kind, kinds)?;
         let latest = if follows { DAY } else { self.time.faults };
         within(&key("at"), listed.at, Duration::ZERO..=latest)?;
-        within(&key("lasts"), listed.lasts, Duration::ZERO..=DAY)?;
+        within(&key("lasts"), listed.lasts, MILLISECOND..=DAY)?;
         within(&key("every"), listed.every, MILLISECOND..=DAY)?;
         let fit = (latest - listed.at).as_millis() / listed.every.as_millis() + 1;
         let most = if follows { 1 } else { fit.min(100_000) };
@@ -270,10 +289,21 @@ fn check_parameters(table: &str, listed: &Listed) -> Result<(), Wrong> {
             format!("is no parameter of {kind}, which has {allowed:?}"),
         ));
     }
+    let is_void = |(name, value): &(&String, &toml::Value)| {
+        value.as_integer() == Some(0) && !["writes", "free-bytes"].contains(&name.as_str())
+    };
+    if let Some((name, _)) = stated.iter().find(is_void) {
+        return Err(wrong(&key(name), "is 0, so the fault would have no effect"));
+    }
+    // A longer wait would outlast its fault unnoticed. `stalled-disk`, `pause` and `clog` do not.
+    let longest = match listed.kind {
+        Kind::Jump | Kind::WallStrobe => DAY,
+        _ => SECOND * 2,
+    };
     within(
         &key("delay"),
         with.delay.unwrap_or(SECOND),
-        MILLISECOND..=DAY,
+        MILLISECOND..=longest,
     )?;
     // A lost packet is sent again. `clog` is the fault that lets nothing pass.
     let most = if listed.kind == Kind::Loss { 90 } else { 100 };

@@ -93,7 +93,16 @@ impl Scenario {
     fn apply(&mut self, overrides: &Overrides) -> Result<(), String> {
         self.cluster.nodes = overrides.nodes.or(self.cluster.nodes);
         if let Some(length) = &overrides.time {
+            let had_faults = !self.listed.is_empty();
             self.end_faults_at(time::parse_duration(length)?);
+            let draws =
+                self.faults.swarm || !self.faults.draw.is_empty() || overrides.faults.is_some();
+            // Counts that the scenario needs would make the run unknown.
+            if had_faults && self.listed.is_empty() && !draws && self.needs.is_empty() {
+                return Err(
+                    "--time leaves out every fault; add --faults none if you want that".to_owned(),
+                );
+            }
         }
         if let Some(kinds) = &overrides.faults {
             self.faults = faults(kinds, &self.faults)?;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_sim::buggify::event_name;
+use quorate_sim::events;
 use quorate_sim::faults::Kind;
 use quorate_sim::options::Options;
 use quorate_sim::seed::Seed;
@@ -83,7 +85,17 @@ impl<'a> Setup<'a> {
             return self.scenario.marks.iter().map(String::as_str).collect();
         }
         let kinds = self.kinds().into_iter();
-        kinds.flat_map(Kind::strikes).copied().collect()
+        let is_listed = |count: &&str| {
+            self.scenario
+                .points
+                .iter()
+                .any(|it| it.when == event_name(count))
+        };
+        kinds
+            .flat_map(Kind::strikes)
+            .copied()
+            .chain(events::points().filter(is_listed))
+            .collect()
     }
 }
 

@@ -95,6 +95,7 @@ fn branch_is_the_same_run_up_to_its_moment_and_its_listed_faults_repeat_it() {
 fn fault_or_branch_whose_event_never_comes_is_no_pass() {
     for waiting in [
         "fault = [{ when = 'rotation.decided', kind = 'kill' }]",
+        "point = [{ when = 'rotation.decided', by = 'n1', effect = 'wait' }]",
         "branches = ['0s@rotation.decided:1']",
     ] {
         let scenario = scenario(&format!("story = ''\ntime.faults = '1s'\n{waiting}"));

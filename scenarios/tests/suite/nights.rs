@@ -254,3 +254,14 @@ fn failure_that_does_not_repeat_on_its_build_is_a_finding() {
     assert!(output.contains("determinism is broken"), "{output}");
     assert_eq!(code, Some(3));
 }
+
+#[test]
+fn earlier_soak_that_cannot_be_read_is_a_finding() {
+    let folder = folder();
+    fs::write(folder.path().join("soak-1.json"), "{").expect("a file");
+    let (code, output, _) = Soak::start(folder.path(), "smoke --for 0s").end();
+    assert!(
+        code == Some(3) && output.contains("soak-1.json"),
+        "{output}"
+    );
+}

@@ -17,6 +17,8 @@ pub(crate) struct Saver {
     junit: Option<PathBuf>,
     /// The soaks that the folder held at the beginning.
     pub(crate) earlier: Vec<SoakDocument>,
+    /// Why other soaks of the folder cannot be read. They may have held failures.
+    pub(crate) unreadable: Vec<Problem>,
 }
 
 impl Saver {
@@ -27,10 +29,16 @@ impl Saver {
         junit: Option<PathBuf>,
         build: &str,
     ) -> Result<Self, Problem> {
-        let mut earlier = Vec::new();
+        let (mut earlier, mut unreadable) = (Vec::new(), Vec::new());
         if let Some(folder) = &folder {
             files::create(folder)?;
             earlier = files::soaks(folder)?;
+            let mut saved = files::list(folder, &["json"])?;
+            saved.retain(|path| {
+                path.file_name()
+                    .is_some_and(|it| it.to_string_lossy().starts_with("soak"))
+            });
+            unreadable.extend(saved.iter().filter_map(|path| files::read(path).err()));
             let others = earlier.iter().filter(|soak| soak.build != build).count();
             if others > 0 {
                 eprintln!(
@@ -44,6 +52,7 @@ impl Saver {
             folder,
             junit,
             earlier,
+            unreadable,
         })
     }
 

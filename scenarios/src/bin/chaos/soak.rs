@@ -115,6 +115,14 @@ pub(crate) fn soak(
         soak.print(&report);
         soak.document.add(&report);
     }
+    for problem in std::mem::take(&mut soak.saver.unreadable) {
+        let setup = Setup::new(scenarios[0], Seed::new(1), args.worlds()[0]);
+        let reason =
+            format!("the failures of an earlier soak are lost; restore or remove {problem}");
+        let report = not_run(&setup, reason);
+        soak.print(&report);
+        soak.document.add(&report);
+    }
     let ending = soak.run(&stop);
     soak.finish(ending)
 }
