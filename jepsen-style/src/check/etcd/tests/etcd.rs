@@ -1,5 +1,6 @@
 //! What etcd was seen to do, and no other store may.
 
+use super::super::response::PROPOSAL_DROPPED;
 use super::*;
 
 impl Story {
