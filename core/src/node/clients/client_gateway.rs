@@ -33,9 +33,9 @@ use crate::transport::{
 };
 
 /// How long the headers of a response may take when the caller states no deadline. The headers of a
-/// unary response come with its message, which is late in a fail-over and very late after a
-/// physical compaction. Keepalive ends a call on a dead connection much earlier.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// unary response come with its message, and a lock or a campaign may wait for any time.
+/// Keepalive ends a call on a dead connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
 /// Headers of HTTP/1.1 connections, which have no place in HTTP/2.
 const HOP_BY_HOP: [&str; 5] = [
