@@ -182,6 +182,7 @@ impl Context {
         {
             return Ok(());
         }
+        runtime::fault_point!("buggify/kubernetes.writing");
         let (disk, path) = (runtime::disk(), self.local.directory.join(name));
         let written = runtime::blocking(move || -> io::Result<()> {
             if let Some(parent) = path.parent() {

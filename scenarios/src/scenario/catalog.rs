@@ -20,6 +20,7 @@ const FILES: &[(&str, &str)] = files![
     "smoke",
     "log-alone",
     "pages-alone",
+    "tables-alone",
     "partitions",
     "flapping",
     "long-partitions",

@@ -89,7 +89,7 @@ pub struct Scenario {
     pub seed: Option<u64>,
     /// The world of a run, unless the command line names one.
     pub world: Option<EngineName>,
-    /// A store that runs alone, with a fault at every cut point: `log` or `pages`. Such a scenario
+    /// A store that runs alone against its model: `log`, `pages` or `tables`. Such a scenario
     /// has no cluster, no clients and no faults of its own.
     pub store: Option<Subject>,
     /// The branches of the run, such as `["4210ms@snapshot.opened:77"]`, in the order of time.

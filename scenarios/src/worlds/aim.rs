@@ -14,7 +14,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
-use crate::scenario::{Listed, Target};
+use crate::scenario::{Listed, Setup, Target};
 
 /// The sequences with their weights. A cluster has to survive each of them on every node.
 const SEQUENCES: &[(&[Kind], u32)] = &[
@@ -42,12 +42,22 @@ const SEQUENCES: &[(&[Kind], u32)] = &[
 pub(super) struct Aim<'a> {
     rng: SmallRng,
     except: &'a [Kind],
+    /// The actions of operators that the run draws anyway. They race with the steps.
+    actions: Vec<Kind>,
 }
 
 impl<'a> Aim<'a> {
-    pub(super) fn new(seed: Seed, except: &'a [Kind]) -> Self {
+    pub(super) fn new(seed: Seed, setup: &Setup<'a>) -> Self {
         let rng = seed.labelled("aim").rng();
-        Self { rng, except }
+        let drawn = setup.options.faults.iter().map(|(kind, _)| *kind);
+        let actions = drawn
+            .filter(|kind| Kind::OF_OPERATORS.contains(kind))
+            .collect();
+        Self {
+            rng,
+            except: &setup.scenario.faults.except,
+            actions,
+        }
     }
 
     /// Faults that begin to wait between two times. Most of their events never come. One draw in
@@ -70,6 +80,10 @@ impl<'a> Aim<'a> {
     /// out one of the drawn kinds.
     pub(super) fn at(&mut self, at: Duration, event: &str) -> Option<Listed> {
         let (kinds, _) = SEQUENCES.choose_weighted(&mut self.rng, |it| it.1).ok()?;
+        let kinds = match self.actions.choose(&mut self.rng) {
+            Some(action) if self.rng.random_ratio(1, 5) => vec![*action],
+            _ => kinds.to_vec(),
+        };
         if kinds.iter().any(|kind| self.except.contains(kind)) {
             return None;
         }

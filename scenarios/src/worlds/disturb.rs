@@ -9,7 +9,6 @@ use quorate_sim::cluster::Cluster;
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{Fault, Kind, Planned, Schedule, Targets};
 use quorate_sim::host::HostId;
-use quorate_sim::invariants::Violation;
 use quorate_sim::moments::{Moments, Trigger, TriggerId};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Place;
@@ -233,8 +232,8 @@ impl Disturbance<'_> {
     fn draw_triggers(&mut self, seed: Seed, from: Duration) {
         let scenario = self.setup.scenario;
         if self.setup.may_aim() {
-            for fault in Aim::new(seed, &scenario.faults.except)
-                .triggers(from, scenario.time.faults.min(self.last))
+            for fault in
+                Aim::new(seed, self.setup).triggers(from, scenario.time.faults.min(self.last))
             {
                 self.enqueue(fault, Origin::Drawn);
             }
@@ -272,10 +271,7 @@ impl Disturbance<'_> {
             self.moments.disarm(trigger);
         }
         self.await_branch();
-        let mut aim = Aim::new(
-            branch.seed.labelled("event"),
-            &self.setup.scenario.faults.except,
-        );
+        let mut aim = Aim::new(branch.seed.labelled("event"), self.setup);
         let event = branch.event.as_ref().filter(|_| self.setup.may_aim());
         if let Some(fault) = event.and_then(|event| aim.at(branch.at, event)) {
             self.strike(fault, Origin::Drawn, Some(source));
@@ -426,9 +422,7 @@ impl<E: Engine> ClusterUnderTest for Cluster<'_, E> {
     }
 
     fn is_broken(&self) -> bool {
-        let (mut findings, panics) = self.findings();
-        // Faults of clocks may yet excuse this one.
-        findings.retain(|it| !matches!(it.violation, Violation::LeaseEarly { .. }));
+        let (findings, panics) = self.findings();
         !findings.is_empty() || !panics.is_empty() || self.stall().is_some()
     }
 }

@@ -78,7 +78,7 @@ impl Interval<'_> {
             Trouble::Absent(_) => None,
             Trouble::Host(_) | Trouble::Link(..) | Trouble::Any => Some(Cause::Fault),
             Trouble::Disk => Some(Cause::Disk),
-            Trouble::Clock => Some(Cause::Clock),
+            Trouble::Clock | Trouble::Drift => Some(Cause::Clock),
             Trouble::Jump => Some(Cause::Jump),
             Trouble::Point => Some(Cause::Point),
             Trouble::Proposal => Some(Cause::Proposal),

@@ -33,6 +33,8 @@ pub enum Trouble {
     Disk,
     /// A clock is wrong.
     Clock,
+    /// A monotonic clock runs at a wrong rate.
+    Drift,
     /// A monotonic clock jumps.
     Jump,
     /// A fault point has struck.
@@ -99,6 +101,7 @@ impl Chronicle {
                 troubles.extend([Trouble::Clock, Trouble::Jump, Trouble::Host(*host)]);
                 until = from;
             }
+            Fault::Clock(ClockFault::Drift(..)) => troubles.push(Trouble::Drift),
             Fault::Clock(_) => troubles.push(Trouble::Clock),
             Fault::Disk(DiskImpairment::Full(..)) | Fault::Damage(_) => {
                 troubles.push(Trouble::Disk);

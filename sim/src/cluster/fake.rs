@@ -46,6 +46,8 @@ pub(super) struct Fakes {
     pub(super) hosts: BTreeMap<HostId, HostState>,
     /// What removed members have left on their machines.
     pub(super) leftovers: BTreeMap<HostId, String>,
+    /// How often an operator has asked for new keys, or a file with the keys was lost.
+    pub(super) reasons_for_keys: usize,
     starts: u64,
 }
 

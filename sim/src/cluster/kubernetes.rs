@@ -125,6 +125,12 @@ impl<E: Engine> Cluster<'_, E> {
         if keys.len() > 1 {
             return Err("the API servers have different keys".to_owned());
         }
+        // New keys void every kubeconfig. A member that is gone may have been their only holder.
+        let reasons = fakes.reasons_for_keys + view.tombstones.len() + self.damaged.len();
+        let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
+        if keys.is_some_and(|keys| keys.generation > 1 + reasons as u64) {
+            return Err("the keys were replaced without a reason".to_owned());
+        }
         let members = view.members.values().map(|row| row.name.clone());
         let (members, nodes): (BTreeSet<_>, _) = (members.collect(), &fakes.nodes);
         if *nodes != members {

@@ -130,6 +130,8 @@ impl Supervised {
             4..8 => {
                 let files = self.files();
                 let file = &files[(runtime::random() as usize).checked_rem(files.len())?];
+                self.fakes.lock().reasons_for_keys +=
+                    usize::from(file.to_string_lossy().contains("secrets"));
                 runtime::disk()
                     .remove(file)
                     .ok()
@@ -139,7 +141,8 @@ impl Supervised {
                 let existed = self.fakes.lock().nodes.remove(&self.host.to_string());
                 existed.then_some("kubernetes-node-lost")
             }
-            9 => {
+            9 | 10 => {
+                self.fakes.lock().reasons_for_keys += 1;
                 let rotated = self.kubernetes.as_ref()?.rotate_keys().await;
                 rotated.ok().map(|()| "kubernetes-keys-rotated")
             }

@@ -8,7 +8,7 @@ use quorate::raft::replica::Replica;
 use quorate::runtime::WallTime;
 
 use super::service::{NodeState, STARTING};
-use super::{Cluster, FIRST};
+use super::{Cluster, FIRST, Trouble};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::invariants::{Finding, Violation};
@@ -249,14 +249,15 @@ impl<E: Engine> Cluster<'_, E> {
     /// All violations of invariants, and the panics of all nodes.
     #[must_use]
     pub fn findings(&self) -> (Vec<Finding>, Vec<(HostId, String)>) {
-        let fired = self.world.fired();
         // A leader counts the time of leases on its own clock, and the invariant allows one
-        // percent.
-        let had_fast_clock = fired.contains_key("clock-jump")
-            || fired.contains_key("clock-drift") && self.options.drift() > 3_000;
+        // percent. What a fast clock has taken from a lease shows when that lease ends.
+        let fast = self.chronicle.troubles().filter(|(trouble, ..)| {
+            *trouble == Trouble::Jump || *trouble == Trouble::Drift && self.options.drift() > 3_000
+        });
+        let fast_since = fast.map(|(_, from, _)| from).min().unwrap_or(Duration::MAX);
         let mut findings = self.world.observer().findings();
-        findings.retain(|finding| {
-            !(had_fast_clock && matches!(finding.violation, Violation::LeaseEarly { .. }))
+        findings.retain(|it| {
+            it.time < fast_since || !matches!(it.violation, Violation::LeaseEarly { .. })
         });
         (findings, self.world.panics())
     }

@@ -130,7 +130,7 @@ fn place(disk: &Disk) -> Databases {
 }
 
 impl<'a> History<'a> {
-    fn new(seed: Seed, counts: &'a mut Counts) -> Self {
+    pub(super) fn new(seed: Seed, counts: &'a mut Counts) -> Self {
         let disk = Disk::new(seed);
         let created = disk.mount().create_directory("/data".as_ref());
         created.expect("a new disk has no faults");

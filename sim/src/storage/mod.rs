@@ -11,11 +11,13 @@
 //! | `log.rs` | the model of the log's segments |
 //! | `script.rs` | a leader's entries and snapshots, with the pages that each entry leads to |
 //! | `pages.rs` | the model of a state that follows such a script |
+//! | `tables.rs` | the model of members, tokens and CAs, under late commands instead of cut points |
 
 mod history;
 mod log;
 mod pages;
 mod script;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +43,8 @@ pub enum Subject {
     Log,
     /// The state with the pages of SQL, and its snapshots.
     Pages,
+    /// The tables of members, join tokens, CAs and certificates.
+    Tables,
 }
 
 /// The result of one seed.
@@ -55,8 +59,8 @@ pub struct Explored {
 }
 
 impl Subject {
-    /// Both subjects.
-    pub const ALL: [Self; 2] = [Self::Log, Self::Pages];
+    /// All subjects.
+    pub const ALL: [Self; 3] = [Self::Log, Self::Pages, Self::Tables];
 
     /// Runs all histories of a seed up to the first failure, on a thread of its own. `bug` names a
     /// planted bug, such as `log.vote-not-written`.
@@ -74,6 +78,7 @@ impl Subject {
                 let mut counts = Counts::new();
                 let outcome = match self {
                     Self::Log => history::explore::<log::Log>(seed, &mut counts),
+                    Self::Tables => tables::explore(seed, &mut counts),
                     Self::Pages => history::explore::<pages::Follower>(seed, &mut counts),
                 };
                 (counts, outcome.err())

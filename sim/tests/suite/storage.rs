@@ -61,6 +61,17 @@ fn state_keeps_its_promises_at_every_cut_point() {
 }
 
 #[test]
+fn tables_keep_their_rules_under_late_commands() {
+    for seed in 0..10 {
+        let explored = Subject::Tables.explore(Seed::new(seed), None);
+        assert_eq!(explored.failure, None, "seed {seed}");
+        for name in ["removal", "revocation", "rotation"] {
+            assert!(explored.counts.contains_key(name), "no {name}");
+        }
+    }
+}
+
+#[test]
 fn seed_repeats_and_finds_a_planted_bug() {
     for subject in Subject::ALL {
         let counts = || subject.explore(Seed::new(1), None).counts;

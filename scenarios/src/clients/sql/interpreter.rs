@@ -46,7 +46,7 @@ pub(super) fn compare(calls: &[Call]) -> Result<(), Report> {
         let states = interpreter.states;
         let allowed = match &call.error {
             None => &states[states.len() - 1..],
-            Some(error) if error.code == PARTLY_COMMITTED => &states[1..],
+            Some(error) if error.code == PARTLY_COMMITTED => partly(&states, &error.message),
             Some(error) if error.is_open() => &states[..],
             Some(_) => &states[..1],
         };
@@ -63,6 +63,13 @@ pub(super) fn compare(calls: &[Call]) -> Result<(), Report> {
         control("DELETE FROM scripts")?;
     }
     Ok(())
+}
+
+/// The states after at least one transaction, and after no more changes than the error admits.
+fn partly<'a>(states: &'a [Value], message: &str) -> &'a [Value] {
+    let admitted = message.rsplit(' ').find_map(|word| word.parse().ok());
+    let mut changes = (1..states.len()).filter(|place| states[*place] != states[place - 1]);
+    &states[1..changes.nth(admitted.unwrap_or(0)).unwrap_or(states.len())]
 }
 
 fn differs(call: &Call, reason: String, got: &Value, expected: &Value) -> Report {
