@@ -105,6 +105,8 @@ impl Flow {
         buffer.put_slice(&back[..length - first]);
         self.bytes.drain(..length);
         self.in_flight -= length;
+        // Within a step of turmoil the writer's clock may still be before the call that has come.
+        self.called = None;
         let mut left = length;
         while let Some(segment) = self.segments.front_mut()
             && left > 0

@@ -177,6 +177,36 @@ mod tests {
     }
 
     #[test]
+    fn reader_whose_clock_is_ahead_of_the_writer_is_woken_again() {
+        thread_local!(static CALLS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+        let (connection, later) = (
+            Connection::new(1, HostId::new(1), HostId::new(2)),
+            Duration::from_millis(5),
+        );
+        for calls in 1..=2 {
+            for _ in 0..2 {
+                connection
+                    .read(
+                        Side::Dialler,
+                        later,
+                        Waker::noop(),
+                        &mut ReadBuf::new(&mut [0]),
+                    )
+                    .unwrap();
+            }
+            connection.write(
+                Side::Acceptor,
+                b"x",
+                Duration::ZERO,
+                after(later),
+                true,
+                |_, _| CALLS.set(CALLS.get() + 1),
+            );
+            assert_eq!(CALLS.get(), calls);
+        }
+    }
+
+    #[test]
     fn bytes_are_handed_on_in_order_when_they_are_due() {
         let network = Network::new(Seed::new(1), Trace::new(Keep::All));
         let connection = Arc::new(Connection::new(1, HostId::new(1), HostId::new(2)));
