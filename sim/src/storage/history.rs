@@ -27,6 +27,9 @@ pub(super) trait Model: Clone {
     const STEPS: u32;
     /// The number of histories for each cut point.
     const HISTORIES: u64;
+    /// One seed in so many has cut points. The others make one long history: a wrong rule needs
+    /// many different steps, and no fault.
+    const CUT_ONE_IN: u32;
 
     /// Draws the sizes, for a store that does not exist yet.
     fn draw(history: &mut History<'_>) -> Result<Self, End>;
@@ -105,6 +108,13 @@ pub(super) fn explore<M: Model>(seed: Seed, counts: &mut Counts) -> Result<(), S
     let mut drawing = History::new(seed.labelled("model"), counts);
     let mut model = M::draw(&mut drawing).map_err(|end| drawing.tell(end))?;
     let mut prelude = History::new(seed, counts);
+    if !prelude.rng.random_ratio(1, M::CUT_ONE_IN) {
+        let outcome = model.process(&mut prelude, 2 * M::PRELUDE.end);
+        prelude.count("histories");
+        return outcome
+            .and_then(|()| model.finish(&mut prelude))
+            .map_err(|end| prelude.tell(end));
+    }
     // Without a prelude the creation of the store is cut.
     if prelude.rng.random_ratio(7, 8) {
         for steps in [prelude.rng.random_range(M::PRELUDE), 0] {

@@ -135,6 +135,7 @@ impl Model for Log {
     const PRELUDE: Range<u32> = 0..150;
     const STEPS: u32 = 24;
     const HISTORIES: u64 = 3;
+    const CUT_ONE_IN: u32 = 1;
 
     fn draw(history: &mut History<'_>) -> Result<Self, End> {
         let least = history.limit("limit/log.least-blocks", &[8, 8, 16, 32]);

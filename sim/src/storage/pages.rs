@@ -70,6 +70,7 @@ impl Model for Follower {
     const PRELUDE: Range<u32> = 0..30;
     const STEPS: u32 = 2;
     const HISTORIES: u64 = 1;
+    const CUT_ONE_IN: u32 = 6;
 
     fn draw(history: &mut History<'_>) -> Result<Self, End> {
         history.limit("limit/sql.part-pages", &[1, 2, 3, 128]);

@@ -62,6 +62,9 @@ struct Leader<'a, 'h> {
     state: State,
     readers: Arc<Readers>,
     term: u64,
+    /// How many of 24 steps change no page, and after how many entries a snapshot goes on.
+    others: u32,
+    send_every: u32,
     databases: Databases,
     /// The plain SQLite of each database that has tables.
     shadows: BTreeMap<&'static str, Connection>,
@@ -78,6 +81,8 @@ impl Script {
         let mut leader = Leader {
             state: State::open(&history.place, OpenMode::CreateIfMissing)?,
             readers: Arc::new(Readers::open(&history.place)?),
+            others: history.one_of(&[4, 4, 22]),
+            send_every: history.one_of(&[1, 2, 4]),
             history,
             term: 1,
             databases: Databases::new(),
@@ -122,7 +127,7 @@ impl Leader<'_, '_> {
                 self.sessions.remove(name);
                 self.apply(about(name, Action::Remove(SqlNothing {})))
             }
-            1..5 => self.other_entry(),
+            drawn if drawn <= self.others => self.other_entry(),
             _ => self.transaction(name, Arc::new(view)),
         }
     }
@@ -226,7 +231,7 @@ impl Leader<'_, '_> {
         for part in earlier {
             self.apply(entry(part))?;
             match self.history.rng.random_range(0..24) {
-                0 => {
+                0 | 5 => {
                     self.history.count("change abandoned");
                     return Ok(false);
                 }
@@ -280,7 +285,14 @@ impl Leader<'_, '_> {
         };
         let views = entry.compare(&self.readers)?;
         self.script.entries.push(entry);
-        if self.history.rng.random_ratio(1, 5) {
+        if self.history.rng.random_ratio(
+            1,
+            if self.sending.is_empty() {
+                2
+            } else {
+                5 * self.send_every
+            },
+        ) {
             let is_staged = views.iter().any(|view| view.database().staged.is_some());
             self.history.count(if is_staged {
                 "snapshot between parts"
@@ -289,7 +301,10 @@ impl Leader<'_, '_> {
             });
             self.sending.insert(index, self.state.snapshots().open()?);
         }
-        self.send()
+        match self.history.rng.random_ratio(1, self.send_every) {
+            true => self.send(),
+            false => Ok(()),
+        }
     }
 
     /// Reads one more message of each snapshot.

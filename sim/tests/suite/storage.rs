@@ -57,7 +57,7 @@ fn state_keeps_its_promises_at_every_cut_point() {
     let reached = "start, batch, durable point, checkpoint, giving back, transfer, install, swept, \
         commit in parts, change abandoned, snapshot between parts, database shrunk, \
         database dropped";
-    explore(Subject::Pages, 24, reached);
+    explore(Subject::Pages, 150, reached);
 }
 
 #[test]
