@@ -8,6 +8,7 @@ const UNEXCUSED: &str = "no fault was on its path";
 fn error_needs_a_fault_of_its_kind_on_its_path_at_its_time() {
     let with = |refusal, cause, node: &str, until| {
         let mut story = Story::new()
+            .at(1)
             .after(5 * SECOND)
             .refused(get(read_a()), refusal);
         let excuses = &mut story.recording.conditions.excuses;
