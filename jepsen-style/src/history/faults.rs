@@ -3,7 +3,7 @@
 //! The end of a fault is an operation of its own, with another name: `kill` ends with `start`, and
 //! `start-partition` with `stop-partition`. Jepsen's oldest tests have only `start` and `stop`.
 
-use super::{History, Moment, Operation, Outcome};
+use super::{History, Moment, Operation, Outcome, Value};
 
 /// The operation in which a nemesis only looks at the nodes.
 pub const INSPECT: &str = "inspect";
@@ -41,24 +41,44 @@ fn took_effect(operation: &Operation) -> bool {
     operation.outcome != Outcome::Failed && !struck_none && !has_error
 }
 
+/// Whether the nemesis has completed an operation without an error of its own.
+pub(crate) fn has_succeeded(operation: &Operation) -> bool {
+    let said = operation.error().as_text().unwrap_or_default();
+    operation.is_ok() && (operation.error().is_nil() || said.starts_with(ENDED_BY_ITSELF))
+}
+
+/// The nodes that the response of the nemesis lists, or else its argument.
+pub(crate) fn nodes(operation: &Operation) -> Option<Vec<&str>> {
+    let names = operation.output.as_list().or(operation.input.as_list())?;
+    names.iter().map(Value::as_text).collect()
+}
+
 impl History {
     /// The faults that took effect, each with the moment of its end, if it has ended.
     pub fn faults(&self) -> Vec<(&Operation, Option<Moment>)> {
         let has_stop = self.nemesis().any(|one| one.function == "stop");
         let mut faults: Vec<(&Operation, Option<Moment>)> = Vec::new();
-        // Faults that have not ended: their places, with the names of their ends.
-        let mut open: Vec<(usize, String)> = Vec::new();
+        // Faults that have not ended: their places, the names of their ends, and the nodes left.
+        let mut open: Vec<(usize, String, Vec<&str>)> = Vec::new();
         for operation in self.nemesis().filter(|one| one.outcome != Outcome::Failed) {
-            let (function, before) = (operation.function.as_str(), open.len());
-            for (place, _) in open.extract_if(.., |(_, end)| end == function) {
+            let (function, healed) = (operation.function.as_str(), nodes(operation));
+            let is_end = open.iter().any(|(_, end, _)| end == function);
+            let ended = open.extract_if(.., |(_, end, left)| {
+                if end != function || !has_succeeded(operation) {
+                    return false;
+                }
+                left.retain(|node| healed.as_ref().is_some_and(|it| !it.contains(node)));
+                left.is_empty()
+            });
+            for (place, ..) in ended {
                 faults[place].1 = Some(operation.end());
             }
-            let begins =
-                is_fault(function) || function == "start" && has_stop && open.len() == before;
+            let begins = is_fault(function) || function == "start" && has_stop && !is_end;
             if begins && took_effect(operation) {
                 let end = end_of(function);
                 faults.push((operation, end.is_none().then(|| operation.end())));
-                open.extend(end.map(|end| (faults.len() - 1, end)));
+                let struck = nodes(operation).unwrap_or_default();
+                open.extend(end.map(|end| (faults.len() - 1, end, struck)));
             }
         }
         faults

@@ -132,7 +132,8 @@ impl History {
     }
 
     /// Converts values `[key value]`, as Jepsen's independent workloads record them, to values with
-    /// a key. Returns an error if the argument of a client's operation is not such a pair.
+    /// a key. Returns an error if the argument of a client's operation is not such a pair, or if
+    /// its completion has another key.
     ///
     /// An argument without a key can be a list of two elements too. So the value of `cas` must be a
     /// list, and the key of `txn` must not be one.
@@ -161,10 +162,12 @@ impl History {
                 return Err(format!("the value is not a pair [key value]: {operation}"));
             };
             // The value of a completion can also be an error without a key.
-            if let Some((other, output)) = split(&operation.output, function)
-                && other == key
-            {
-                operation.output = output;
+            match split(&operation.output, function) {
+                Some((other, output)) if other == key => operation.output = output,
+                Some((_, output)) if operation.is_ok() || output == input => {
+                    return Err(format!("the completion has another key: {operation}"));
+                }
+                _ => {}
             }
             (operation.key, operation.input) = (key, input);
         }

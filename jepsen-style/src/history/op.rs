@@ -157,7 +157,12 @@ impl Operation {
     pub fn invocation(&self) -> Event {
         Event {
             process: self.process,
-            kind: EventKind::Invoke,
+            // A line of the nemesis that stands alone keeps its outcome.
+            kind: match (self.process, self.ended, self.outcome) {
+                (Process::Nemesis, None, Outcome::Ok) => EventKind::Info,
+                (Process::Nemesis, None, Outcome::Failed) => EventKind::Fail,
+                _ => EventKind::Invoke,
+            },
             function: self.function.clone(),
             key: self.key.clone(),
             value: self.input.clone(),

@@ -260,7 +260,8 @@ impl Pairing {
 
     fn nemesis(&mut self, event: Event, moment: Moment) {
         let outcome = match event.kind {
-            EventKind::Ok | EventKind::Info | EventKind::Invoke => Outcome::Ok,
+            EventKind::Invoke => Outcome::Unknown,
+            EventKind::Ok | EventKind::Info => Outcome::Ok,
             EventKind::Fail => Outcome::Failed,
         };
         match self.open.remove(Process::Nemesis) {
@@ -271,9 +272,10 @@ impl Pairing {
                 close(&mut self.operations[open as usize], event, moment, outcome);
             }
             _ => {
-                self.open
-                    .insert(Process::Nemesis, self.operations.len() as u32);
+                let place = self.operations.len();
+                self.open.insert(Process::Nemesis, place as u32);
                 self.begin(event, moment);
+                self.operations[place].outcome = outcome;
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The shapes of arguments and responses. A checker understands only operations of its shapes.
 
+use std::mem::discriminant;
+
 use super::{Operation, Value};
 
 /// What an argument or a response has to look like.
@@ -35,12 +37,16 @@ impl Shape {
             .map_err(|wanted| format!("the argument must be {wanted}"))
     }
 
-    /// Checks the response of an operation, if the operation has succeeded.
+    /// Checks the response of an operation. Without success the value may describe an error, so it
+    /// is checked only if it has the type of the argument and is no text.
     ///
     /// # Errors
     /// With the reason why the response does not fit.
     pub fn response(self, operation: &Operation) -> Result<(), String> {
-        if !operation.is_ok() {
+        let is_echo = discriminant(&operation.output) == discriminant(&operation.input)
+            && operation.output.as_text().is_none()
+            && matches!(self, Self::Confirmation | Self::Decision | Self::Steps);
+        if !operation.is_ok() && !is_echo {
             return Ok(());
         }
         self.check(&operation.output, operation)

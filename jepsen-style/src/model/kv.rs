@@ -93,12 +93,11 @@ impl Model for KeyValue {
     }
 }
 
-/// Reads a value as a string. An integer is read as its digits.
+/// Reads a value as a string. Nil is empty.
 fn text(value: &Value) -> Result<Text, String> {
     match value {
         Value::Nil => Ok(Text::from("")),
         Value::Text(text) => Ok(text.clone()),
-        Value::Integer(number) => Ok(Text::from(number.to_string())),
         other => Err(format!("the value of a key must be a string, not {other}")),
     }
 }

@@ -6,8 +6,10 @@
 //! resource: each grant has a larger token than all earlier grants, and the resource rejects a
 //! token that is smaller than one it has seen.
 
+use std::collections::BTreeSet;
+
 use super::Model;
-use crate::history::{Operation, Process, Value};
+use crate::history::{History, Operation, Outcome, Process, Value};
 
 /// A lock with fencing tokens.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +59,7 @@ impl Model for Lock {
     fn init(&self) -> State {
         State {
             holder: None,
-            granted: 0,
+            granted: -1,
             seen: 0,
         }
     }
@@ -120,6 +122,26 @@ impl Model for Lock {
         Some(&operation.key)
     }
 
+    fn has_evidence(&self, history: &History) -> Result<bool, String> {
+        let (mut tokens, mut granted, mut found) = (BTreeSet::new(), BTreeSet::new(), false);
+        for one in history.clients().filter(|it| it.outcome != Outcome::Failed) {
+            let is_granted = |token| tokens.contains(&(&one.key, token));
+            match self.call(one)? {
+                Some(Call::Acquire(_, token)) => {
+                    tokens.insert((&one.key, token));
+                    // Only a second grant can be wrong, and after an expiry only its token.
+                    let counts = one.is_ok() && (token.is_some() || self.ends == Ends::ByRelease);
+                    found |= counts && !granted.insert(&one.key);
+                }
+                Some(Call::Use(token, _)) if !is_granted(Some(token)) && !is_granted(None) => {
+                    return Err(format!("{one}: no earlier acquire got this token"));
+                }
+                call => found |= matches!(call, Some(Call::Use(_, Some(_)))),
+            }
+        }
+        Ok(found)
+    }
+
     fn is_read_only(&self, call: &Call) -> bool {
         matches!(call, Call::Use(_, Some(false)))
     }
@@ -129,7 +151,7 @@ impl Model for Lock {
             .holder
             .map_or_else(|| "free".to_owned(), |process| format!("held by {process}"));
         format!(
-            "{holder}, last grant {}, last seen at the resource {}",
+            "{holder}, next token above {}, last seen at the resource {}",
             state.granted, state.seen
         )
     }

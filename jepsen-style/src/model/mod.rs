@@ -46,7 +46,7 @@ pub mod register;
 
 use std::hash::Hash;
 
-use crate::history::{Operation, Shape, Value};
+use crate::history::{History, Operation, Shape, Value};
 
 /// A sequential specification.
 ///
@@ -85,6 +85,13 @@ pub trait Model: Send + Sync {
     fn can_be_wrong(&self, call: &Self::Call) -> bool {
         let _ = call;
         true
+    }
+
+    /// Like [`Model::can_be_wrong`], for rules that need several operations. It is asked only about
+    /// a linearizable history. An error makes that history a misfit.
+    fn has_evidence(&self, history: &History) -> Result<bool, String> {
+        let _ = history;
+        Ok(true)
     }
 
     /// Whether `call` never changes the state. The search places such a call as soon as its
@@ -146,9 +153,12 @@ pub trait Model: Send + Sync {
 fn check_shapes(operation: &Operation) -> Result<(), String> {
     match operation.function.as_str() {
         "read" | "get" => Shape::Nothing.argument(operation),
-        "acquire" if operation.output.as_integer().is_some() => Ok(()),
+        "acquire" if matches!(operation.output, Value::Integer(0..)) => Ok(()),
         "write" | "put" | "append" | "acquire" | "release" => {
             Shape::Confirmation.response(operation)
+        }
+        "use" if operation.is_ok() && operation.output.as_bool().is_none() => {
+            Err("the response must be true or false".to_owned())
         }
         "cas" | "use" => Shape::Decision.response(operation),
         "txn" => Shape::Steps.response(operation),

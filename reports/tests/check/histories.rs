@@ -213,10 +213,11 @@ fn passing() -> Vec<(String, String)> {
 
 /// The exit status and the output for a history.
 fn judged(test: &str, model: &str, history: &str) -> (i32, String) {
-    let output = check(&["--model", model], &scratch(test, history));
+    let arguments = Vec::from_iter(["--model"].into_iter().chain(model.split(' ')));
+    let output = check(&arguments, &scratch(test, history));
     (
         output.status.code().unwrap(),
-        String::from_utf8(output.stdout).unwrap(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
     )
 }
 
@@ -224,7 +225,7 @@ fn judged(test: &str, model: &str, history: &str) -> (i32, String) {
 fn the_example_of_another_model_is_bad_input() {
     // The examples that have only operations of another model, with these models.
     let shared = [
-        ("register", "cas-register kv map"),
+        ("register", "cas-register map"),
         ("lock", "expiring-lock"),
         ("expiring-lock", "lock"),
         ("map", "rw-register"),
@@ -278,9 +279,66 @@ fn no_model_passes_what_it_has_not_judged() {
     }
 }
 
+/// A model, a part of its output, and operations in sequence: `f argument > type response`.
+const VERDICTS: &str = "\
+set | fail: | read nil > ok [1]; add 1 > ok 1; read nil > ok [1]
+queue | fail: | drain nil > ok [1]; enqueue 1 > ok 1
+queue | fail: | enqueue 1 > ok 1; dequeue nil > ok 1; dequeue nil > ok 1; enqueue 1 > info 1
+counter | fail: | read nil > ok 1; add 1 > ok 1
+long-fork | fail: | txn [[:r 1 nil]] > ok [[:r 1 1]]; txn [[:w 1 1]] > info nil
+rw-register | fail: | txn [[:r 1 nil]] > ok [[:r 1 1]]; txn [[:w 1 1]] > info nil
+set | fail: | add 1 > ok 1; read nil > ok [1 1]
+lock | pass: | acquire nil > ok 0; use 0 > ok true
+lock | pass: | acquire nil > info nil; release nil > ok nil; acquire nil > ok 1; use 0 > ok true
+lock | unknown: | acquire nil > ok 0; release nil > ok nil
+expiring-lock | pass: | acquire nil > ok 0; acquire nil > ok 1
+expiring-lock | unknown: | acquire nil > ok nil; acquire nil > ok nil; release nil > ok nil
+unique-ids | unknown: | generate nil > ok 1
+bank | pass: 2 of | read nil > ok {1 1}; transfer {} > ok nil; read nil > ok {1 1}
+lock | no earlier acquire | use 1 > ok true; acquire nil > ok 1
+lock | must be true or false | acquire nil > ok 1; use 1 > ok nil
+kv | must be a string | get nil > ok 1
+register | must be the argument | write 1 > info 2
+set | must be the argument | add 1 > fail 2
+register | pass: | write 1 > info :timed-out; read nil > ok 1
+list-append | must be the steps | txn [[:append 1 1]] > info [[:append 1 2]]
+register --independent | another key | read [1 nil] > ok [2 1]
+register --independent | another key | write [1 5] > info [2 5]";
+
+#[test]
+fn small_histories_get_their_verdicts() {
+    for row in VERDICTS.lines() {
+        let cells = Vec::from_iter(row.split(" | "));
+        let events = cells[2].split("; ").map(|step| {
+            let (function, step) = step.split_once(' ').unwrap();
+            let (argument, end) = step.split_once(" > ").unwrap();
+            let (kind, response) = end.split_once(' ').unwrap();
+            let start = format!("{{:process 0 :f :{function} :type");
+            format!("{start} :invoke :value {argument}}}\n{start} :{kind} :value {response}}}\n")
+        });
+        let (_, said) = judged("small.edn", cells[0], &String::from_iter(events));
+        assert!(said.contains(cells[1]), "{row}: {said}");
+    }
+}
+
+#[test]
+fn etcd_calls_need_ordered_times_and_responses_of_their_kind() {
+    let good = examples(quorate_jepsen_style::check::example("etcd-api").unwrap())[0];
+    for (from, to, why) in [
+        ("\"time\"", "\"other\"", "later time"),
+        ("3000000000", "2000000000", "later time"),
+        ("4000000000", "2500000000", "later time"),
+        ("{\"put\": null}", "\"done\"", "no put has this response"),
+    ] {
+        let (status, said) = judged("calls.jsonl", "etcd-api", &good.replace(from, to));
+        assert!(status == 65 && said.contains(why), "{to}: {said}");
+    }
+}
+
 #[test]
 fn a_run_passes_only_if_faults_struck_and_each_node_served_after_them() {
-    // `f@node` is an operation of a client, and `f:node` one of the nemesis. It fails with `!`.
+    // `f@node` is an operation of a client, and `f:node` one of the nemesis. It fails with `!`,
+    // has an error with `?`, and stays open with `~`.
     for (steps, expected) in [
         ("read@n1 kill:n1 start:n1 read@n1 start:n1", "pass"),
         (
@@ -302,16 +360,28 @@ fn a_run_passes_only_if_faults_struck_and_each_node_served_after_them() {
             "read@n2 kill:n1 start:n1 read@n1 !read@n2",
             "n2 has served nothing",
         ),
-        ("kill:n1 kill:n2 start:n1 read@n1", "n2 was never asked"),
+        ("kill:n2 start:n1 start:n2 read@n1", "n2 was never asked"),
+        ("kill:n2 start:n1 read@n1 read@n2", "never healed"),
+        ("kill:n1 ?start:n1 read@n1", "never healed"),
+        ("kill:n1 ~start:n1 read@n1", "never healed"),
+        ("?kill:n1 start:n1 read@n1", "never took effect"),
+        ("~kill:n1 start:n1 read@n1", "never took effect"),
     ] {
         let events = steps.split(' ').flat_map(|step| {
-            let (function, node) = step.trim_start_matches('!').split_once(['@', ':']).unwrap();
+            let plain = step.trim_start_matches(['!', '?', '~']);
+            let (function, node) = plain.split_once(['@', ':']).unwrap();
             let who = match step.contains('@') {
                 true => format!("0 :node {node:?}"),
                 false => format!(":nemesis :value [{node:?}]"),
             };
-            ["invoke", if step.starts_with('!') { "fail" } else { "ok" }]
-                .map(|kind| format!("{{:type :{kind} :f :{function} :process {who}}}\n"))
+            let end = match &step[..1] {
+                "!" => Some("fail"),
+                "?" => Some("info :error :no"),
+                "~" => None,
+                _ => Some("ok"),
+            };
+            let kinds = ["invoke"].into_iter().chain(end);
+            kinds.map(move |kind| format!("{{:type :{kind} :f :{function} :process {who}}}\n"))
         });
         let (status, said) = judged("rules.edn", "stats", &String::from_iter(events));
         assert!(

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::recording::{Call, Login, Recording, Time};
-use super::request::{Op, Request};
-use super::response::Error;
+use super::request::{Admin, Op, Plain, Request};
+use super::response::{Error, Response};
 use super::words::{brief, json, require};
 use crate::history::{Details, History, Moment, Operation, Outcome, Process, Value};
 
@@ -74,7 +74,7 @@ impl Recording {
     /// Reads what [`Recording::history`] has made.
     ///
     /// # Errors
-    /// With the first operation that is no call of the etcd API.
+    /// With the first operation that is no call of the etcd API, or whose time is out of order.
     pub fn of(history: &History) -> Result<Self, String> {
         let mut operations = history.clients();
         let first = operations
@@ -86,11 +86,26 @@ impl Recording {
                 .input,
         )?;
         let calls = operations.map(|one| call(one).map_err(|error| format!("{error}: {one}")));
-        Ok(Self {
-            conditions,
-            calls: calls.collect::<Result<_, _>>()?,
-        })
+        let calls = calls.collect::<Result<_, _>>()?;
+        check_times(history)?;
+        Ok(Self { conditions, calls })
     }
+}
+
+/// The judge compares only times, so they must order the calls as the events do.
+fn check_times(history: &History) -> Result<(), String> {
+    let calls = history.clients().skip(1);
+    let mut events = Vec::from_iter(calls.flat_map(|it| [(it.invoked, false), (it.end(), true)]));
+    events.sort_unstable();
+    let is_wrong = |pair: &&[(Moment, bool)]| {
+        (pair[0].0.nanoseconds, pair[0].1) > (pair[1].0.nanoseconds, pair[1].1)
+    };
+    let wrong = events.windows(2).find(is_wrong).map(|pair| pair[1].0.order);
+    wrong.map_or(Ok(()), |event| {
+        Err(format!(
+            "event {event} needs a later time than the one before"
+        ))
+    })
 }
 
 /// The operation of a call, without process and times.
@@ -181,7 +196,38 @@ fn call(operation: &Operation) -> Result<Call, String> {
         operation.function.as_str() == kind,
         "the request is a {kind}"
     );
+    if let Ok((_, response)) = &call.result {
+        require!(fits(&call.request, response), "no {kind} has this response");
+    }
     Ok(call)
+}
+
+/// Whether a response is of the kind that a request gets.
+fn fits(request: &Request, got: &Response) -> bool {
+    match request {
+        Request::Kv(Op::Get(_)) | Request::Stream(_) => matches!(got, Response::Get(_)),
+        Request::Kv(Op::Put(_)) => matches!(got, Response::Put(_)),
+        Request::Kv(Op::Delete(_)) => matches!(got, Response::Delete(_)),
+        Request::Kv(Op::Txn(_)) => matches!(got, Response::Txn(..)),
+        Request::Grant(..) | Request::Renew(_) => matches!(got, Response::Lease(..)),
+        Request::TimeToLive(_) => matches!(got, Response::TimeToLive(..)),
+        Request::Watch(_) => matches!(got, Response::Watch(..)),
+        Request::Lock(_) | Request::Campaign(_) => matches!(got, Response::Place(..)),
+        Request::Leader(_) | Request::Observe(_) => matches!(got, Response::Leaders(_)),
+        Request::Status => matches!(got, Response::Status(..)),
+        Request::HashKeys(_) => matches!(got, Response::Hash(..)),
+        Request::Leases | Request::Plain(Plain::Members | Plain::Alarms) => {
+            matches!(got, Response::Ids(_))
+        }
+        Request::Plain(Plain::Snapshot | Plain::Health) | Request::Admin(Admin::IsEnabled) => {
+            matches!(got, Response::Flag(_))
+        }
+        Request::Admin(Admin::GetUser(_) | Admin::ListUsers | Admin::ListRoles) => {
+            matches!(got, Response::Names(_))
+        }
+        Request::Admin(Admin::GetRole(_)) => matches!(got, Response::Permissions(_)),
+        _ => *got == Response::Done,
+    }
 }
 
 fn parse<T: DeserializeOwned>(value: &Value) -> Result<T, String> {

@@ -237,10 +237,13 @@ impl<M: Model> Checker for Linearizability<M> {
             Err(reason) => return Report::misfit(reason),
         };
         let report = match self.judge(history) {
-            Judgement::Linearizable if can_fail => Report::pass().counting(history.clients()),
-            Judgement::Linearizable => Report::unknown(
-                "no operation has a response that could be wrong, so nothing was judged",
-            ),
+            Judgement::Linearizable => match self.model.has_evidence(history) {
+                Ok(true) if can_fail => Report::pass().counting(history.clients()),
+                Ok(_) => Report::unknown(
+                    "no operation has a response that could be wrong, so nothing was judged",
+                ),
+                Err(reason) => Report::misfit(reason),
+            },
             Judgement::Unknown(reason) => Report::unknown(reason),
             Judgement::Illegal { object, reason } => {
                 // The verdict is known. If the deadline passes during the explanation, the failure

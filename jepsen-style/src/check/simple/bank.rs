@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::functions::Functions;
-use crate::check::{Checker, Report};
+use crate::check::{Checker, Report, Verdict};
 use crate::history::{History, Operation, Shape, Value};
 
 /// Whether an account may be overdrawn.
@@ -35,7 +35,11 @@ const FUNCTIONS: Functions = Functions(&[
 
 impl Checker for Bank {
     fn check(&self, history: &History) -> Report {
-        FUNCTIONS.judge(history, |object| self.object(object))
+        let mut report = FUNCTIONS.verdict(history, |object| self.object(object));
+        if report.verdict == Verdict::Pass {
+            report.reason = "only reads count, and no transfer is judged".into();
+        }
+        report.counting(history.clients().filter(|one| one.function == "read"))
     }
 }
 
@@ -125,7 +129,6 @@ mod tests {
 
     use super::super::testing::{history, ok};
     use super::*;
-    use crate::check::Verdict;
 
     const BANK: Bank = Bank {
         total: None,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::check::Report;
-use crate::history::faults::{ENDED_BY_ITSELF, is_fault};
-use crate::history::{History, Moment, Operation, Value};
+use crate::history::faults::{ENDED_BY_ITSELF, has_succeeded, is_fault, nodes};
+use crate::history::{History, Moment, Operation};
 
 /// Fails if the nemesis has found that a node ended by itself.
 pub(super) fn no_node_ended(history: &History) -> Result<(), Report> {
@@ -27,7 +27,8 @@ pub(super) fn no_node_ended(history: &History) -> Result<(), Report> {
 /// Checks that each kind of fault took effect, and that all have ended. Returns the last end.
 pub(super) fn faults_struck(history: &History) -> Result<Option<Moment>, Report> {
     let faults = history.faults();
-    let struck = BTreeSet::from_iter(faults.iter().map(|(fault, _)| fault.function.as_str()));
+    let certain = faults.iter().filter(|(fault, _)| has_succeeded(fault));
+    let struck = BTreeSet::from_iter(certain.map(|(fault, _)| fault.function.as_str()));
     let tried = Vec::from_iter(history.nemesis());
     for (place, fault) in tried.iter().enumerate() {
         let name = fault.function.as_str();
@@ -114,12 +115,8 @@ pub(super) fn all_served(history: &History, healed: Option<Moment>) -> Result<()
     Err(unknown(format!("{node} {what}")).on(node))
 }
 
-/// The nodes that the response of the nemesis lists.
 fn targets(fault: &Operation) -> impl Iterator<Item = &str> {
-    let names = fault.output.as_list().unwrap_or_default().iter();
-    names
-        .filter(|name| matches!(name, Value::Text(_)))
-        .filter_map(Value::as_text)
+    nodes(fault).into_iter().flatten()
 }
 
 fn time(moment: Moment) -> Duration {

@@ -9,6 +9,11 @@ pub(super) struct Functions(pub(super) &'static [(&'static str, Shape, Shape)]);
 impl Functions {
     /// Judges the operations of each key with `judge`, if all operations are understood.
     pub(super) fn judge(&self, history: &History, judge: impl Fn(&History) -> Report) -> Report {
+        self.verdict(history, judge).counting(history.clients())
+    }
+
+    /// Like [`Self::judge`], but a pass has no count.
+    pub(super) fn verdict(&self, history: &History, judge: impl Fn(&History) -> Report) -> Report {
         for operation in history.clients() {
             if let Err(why) = self.understand(operation) {
                 return Report::misfit(format!("{operation}: {why}"));
@@ -16,7 +21,7 @@ impl Functions {
         }
         let objects = history.by_key();
         if objects.len() < 2 {
-            return judge(history).counting(history.clients());
+            return judge(history);
         }
         if let Some(without) = objects.get(&Value::Nil) {
             return Report::misfit(format!(
@@ -34,7 +39,7 @@ impl Functions {
                 };
             }
         }
-        worst.counting(history.clients())
+        worst
     }
 
     fn understand(&self, operation: &Operation) -> Result<(), String> {

@@ -1,12 +1,11 @@
-//! Long forks: two readers see two writes in different orders.
+//! Long forks: readers see writes in different orders.
 //!
 //! Operations: `txn` of `[["w", KEY, VALUE]]`, with one write for each key, and `txn` of several
-//! `["r", KEY, VALUE or nil]`. Each read shows a set of written keys. If all readers see one order
-//! of writes, then of two reads of the same keys one contains the other. Parallel snapshot
-//! isolation allows long forks, and snapshot isolation does not.
+//! `["r", KEY, VALUE or nil]`. Each read shows a set of written keys. One order of the writes must
+//! explain all reads. Parallel snapshot isolation allows long forks; snapshot isolation does not.
 //!
-//! The reads of one group of keys are sorted by size. Each must contain the one before it. This
-//! avoids a comparison of all pairs. Two groups that overlap are compared in their common keys.
+//! A read comes after the writes that it shows, and before those that it misses. A topological sort
+//! places all reads unless they have a cycle, which is a fork.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +18,8 @@ use crate::history::{History, Operation, Outcome, Shape, Value};
 #[derive(Clone, Copy, Debug)]
 pub struct LongFork;
 
-type Keys<'a> = BTreeSet<&'a Value>;
-
-/// The written keys that one read shows.
-type Shown<'a> = (Keys<'a>, &'a Operation);
+/// A read with the value of each of its keys.
+type Read<'a> = (BTreeMap<&'a Value, &'a Value>, &'a Operation);
 
 const FUNCTIONS: Functions = Functions(&[
     ("txn", Shape::Steps, Shape::Steps),
@@ -50,30 +47,26 @@ impl LongFork {
                 _ if operation.outcome == Outcome::Failed => {}
                 (Some(writes), _) => {
                     for (key, value) in writes {
-                        if written.insert(key, value).is_some() {
+                        if written.insert(key, (value, operation)).is_some() {
                             return Report::misfit(format!("{key} is written more than once"));
                         }
                     }
                 }
             }
         }
-        let mut groups: BTreeMap<Keys<'_>, Vec<Shown<'_>>> = BTreeMap::new();
-        for (mut shown, read) in reads {
-            let keys = shown.keys().copied().collect();
-            shown.retain(|_, value| !value.is_nil());
-            if let Some((key, value)) = shown
-                .iter()
-                .find(|(key, value)| written.get(*key) != Some(value))
-            {
-                return Report::fail(format!("{value} was read at {key}, but never written"))
-                    .blaming(read);
+        for (shown, read) in &reads {
+            for (key, value) in shown.iter().filter(|(_, value)| !value.is_nil()) {
+                let write = written.get(key).filter(|it| it.0 == *value).map(|it| it.1);
+                if write.is_none_or(|write| read.precedes(write)) {
+                    return Report::fail(format!(
+                        "{value} was read at {key}, but never written before"
+                    ))
+                    .blaming(read)
+                    .citing(write, "wrote the value later");
+                }
             }
-            groups
-                .entry(keys)
-                .or_default()
-                .push((shown.into_keys().collect(), read));
         }
-        judge(&groups)
+        judge(&reads).with("reads", reads.len())
     }
 }
 
@@ -97,45 +90,65 @@ fn steps<'a>(operation: &'a Operation, function: &str) -> Option<BTreeMap<&'a Va
     Some(values)
 }
 
-fn judge(groups: &BTreeMap<Keys<'_>, Vec<Shown<'_>>>) -> Report {
-    let (mut forks, mut has_compared) = (Vec::new(), false);
-    let mut groups_of: BTreeMap<&Value, Vec<&Keys<'_>>> = BTreeMap::new();
-    for (keys, reads) in groups {
-        let mut overlapping = BTreeSet::new();
-        for key in keys {
-            let with_key = groups_of.entry(key).or_default();
-            with_key.push(keys);
-            overlapping.extend(with_key.iter().copied());
-        }
-        for other in overlapping {
-            let common = keys & other;
-            let both = reads
-                .iter()
-                .chain(groups[other].iter().filter(|_| other != keys));
-            let mut both = Vec::from_iter(
-                both.inspect(|_| deadline::look())
-                    .map(|(seen, read)| (seen & &common, *read)),
-            );
-            has_compared |= common.len() > 1 && both.len() > 1;
-            both.sort_by_key(|(seen, read)| (seen.len(), read.invoked.order));
-            let pairs = both
-                .windows(2)
-                .filter(|pair| !pair[0].0.is_subset(&pair[1].0));
-            forks.extend(pairs.map(|pair| (pair[0].1, pair[1].1)));
+fn judge(reads: &[Read<'_>]) -> Report {
+    if let Some(cycle) = fork(reads) {
+        let cycle = Vec::from_iter(cycle.into_iter().map(|read| reads[read].1));
+        return Report::fail("the order of writes forks: each read shows one that the next misses")
+            .blaming(cycle[0])
+            .citing(
+                cycle[1..].iter().copied(),
+                "saw the writes in another order",
+            )
+            .with_evidence(cycle.iter().take(8).map(ToString::to_string));
+    }
+    let mut readers: BTreeMap<&Value, Vec<usize>> = BTreeMap::new();
+    for (place, (shown, _)) in reads.iter().enumerate().filter(|it| it.1.0.len() > 1) {
+        let mut met = BTreeSet::new();
+        for key in shown.keys() {
+            deadline::look();
+            let earlier = readers.entry(key).or_default();
+            if earlier.iter().any(|other| !met.insert(*other)) {
+                return Report::pass();
+            }
+            earlier.push(place);
         }
     }
-    let words = |(one, other): &(&Operation, &Operation)| {
-        format!("neither read contains the other: {one} and {other}")
-    };
-    let report = match forks.first() {
-        None if !has_compared => Report::unknown("no two reads have two keys in common"),
-        None => Report::pass(),
-        Some(first) => Report::fail(format!("{} forks: {}", forks.len(), words(first)))
-            .blaming(first.1)
-            .citing([first.0], "saw the writes in the other order")
-            .with_evidence(forks.iter().take(8).map(words)),
-    };
-    report.with("reads", groups.values().map(Vec::len).sum::<usize>())
+    Report::unknown("no two reads have two keys in common")
+}
+
+/// A cycle of reads, of which each shows a write that the next one misses.
+fn fork(reads: &[Read<'_>]) -> Option<Vec<usize>> {
+    let mut missed_by: BTreeMap<&Value, Vec<usize>> = BTreeMap::new();
+    let mut shows = vec![Vec::new(); reads.len()];
+    for (place, (shown, _)) in reads.iter().enumerate() {
+        for (key, value) in shown {
+            match value.is_nil() {
+                true => missed_by.entry(key).or_default().push(place),
+                false => shows[place].push(*key),
+            }
+        }
+    }
+    // A depth-first search. A read is placed when its list of keys is empty.
+    let mut depths = vec![None; reads.len()];
+    for first in (0..reads.len()).rev() {
+        let mut path = vec![first];
+        while let Some(&read) = path.last() {
+            deadline::look();
+            depths[read] = Some(path.len() - 1);
+            let Some(key) = shows[read].last() else {
+                path.pop();
+                continue;
+            };
+            let earlier = missed_by.entry(key).or_default();
+            match earlier.last().map(|other| (*other, depths[*other])) {
+                None => _ = shows[read].pop(),
+                Some((other, _)) if shows[other].is_empty() => _ = earlier.pop(),
+                Some((_, Some(depth))) => return Some(path.split_off(depth)),
+                Some((other, None)) => path.push(other),
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -146,8 +159,8 @@ mod tests {
     use super::*;
     use crate::check::Verdict;
 
-    fn read(place: u32, mask: u8) -> Operation {
-        let micros = (0_i64..3).map(|key| {
+    fn read(place: u32, (mask, skipped): (u8, i64)) -> Operation {
+        let micros = (0_i64..3).filter(|key| *key != skipped).map(|key| {
             let value = if mask >> key & 1 == 1 {
                 1.into()
             } else {
@@ -165,11 +178,13 @@ mod tests {
     }
 
     proptest! {
-        /// A comparison of all pairs gives the same verdict.
+        /// A search over all orders of three writes gives the same verdict.
         #[test]
-        fn a_fork_is_a_pair_of_reads_that_disagree(masks in prop::collection::vec(0_u8..8, 1..7)) {
-            let disagree = |one: u8, other: u8| one & !other != 0 && other & !one != 0;
-            let forks = masks.iter().any(|one| masks.iter().any(|other| disagree(*one, *other)));
+        fn reads_fork_if_no_order_explains_them(masks in prop::collection::vec((0_u8..8, 0_i64..4), 1..7)) {
+            let orders = [(1, 3), (1, 5), (2, 3), (2, 6), (4, 5), (4, 6)];
+            let forks = !orders.into_iter().any(|(one, two)| masks.iter().all(|(mask, skipped)| {
+                [0, one, two, 7].iter().any(|state| (state ^ mask) & !(1_u8 << skipped) == 0)
+            }));
             let reads = (0_u32..).zip(&masks).map(|(place, mask)| read(place, *mask));
             let writes = Value::list((0_i64..3).map(|key| Value::list(["w".into(), key.into(), 1.into()])));
             let reads = reads.chain([ok(9, (0, 99), "txn", writes.clone(), writes)]);

@@ -3,12 +3,12 @@
 //! Operations: `enqueue VALUE`; `dequeue`, answered with a value, or nil for an empty queue;
 //! `drain`, answered with the list of all remaining elements. The order is not judged here, because
 //! a model of linearizability does that. Only counts are compared: every acknowledged element is
-//! dequeued, none more often than it may have been enqueued, and none that was never enqueued.
+//! dequeued, none more often than it may have been enqueued, and none before its enqueue began.
 //!
 //! A missing element is lost only if a client found the queue empty later and no dequeue of unknown
 //! outcome may have removed the element.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::functions::Functions;
 use crate::check::{Checker, Report};
@@ -52,21 +52,45 @@ impl TotalQueue {
                 "dequeue" if operation.outcome == Outcome::Unknown => {
                     unknown_dequeues = unknown_dequeues.saturating_add(1);
                 }
-                "dequeue" if operation.is_ok() && !operation.output.is_nil() => {
-                    accounts.entry(&operation.output).or_default().taken += 1;
-                }
                 "dequeue" | "drain" if operation.is_ok() => {
-                    for value in operation.output.as_list().unwrap_or_default() {
+                    for value in taken(operation) {
                         deadline::look();
                         accounts.entry(value).or_default().taken += 1;
                     }
-                    found_empty = found_empty.max(Some(operation.invoked));
+                    let is_empty = operation.function == "drain" || operation.output.is_nil();
+                    found_empty = found_empty.max(is_empty.then_some(operation.invoked));
                 }
                 _ => {}
             }
         }
         judge(history, &accounts, found_empty, unknown_dequeues)
     }
+}
+
+/// The values that an operation has certainly removed.
+fn taken(operation: &Operation) -> &[Value] {
+    match operation.function.as_str() {
+        _ if !operation.is_ok() || operation.output.is_nil() => &[],
+        "dequeue" => std::slice::from_ref(&operation.output),
+        "drain" => operation.output.as_list().unwrap_or_default(),
+        _ => &[],
+    }
+}
+
+/// Finds an operation that took a value for the nth time before the nth enqueue of it began.
+fn taken_early(history: &History) -> Option<(&Operation, &Operation)> {
+    let mut offers: BTreeMap<&Value, VecDeque<&Operation>> = BTreeMap::new();
+    let mut all = Vec::from_iter(history.clients());
+    all.retain(|one| one.outcome != Outcome::Failed);
+    for offer in all.iter().filter(|one| one.function == "enqueue") {
+        offers.entry(&offer.input).or_default().push_back(offer);
+    }
+    all.sort_by_key(|one| one.end());
+    all.into_iter().find_map(|taker| {
+        let next = |value| offers.get_mut(value)?.pop_front();
+        let mut used = taken(taker).iter().filter_map(next);
+        Some((taker, used.find(|offer| taker.precedes(offer))?))
+    })
 }
 
 fn enqueue(account: &mut Account, operation: &Operation) {
@@ -121,11 +145,7 @@ fn judge(
         let (value, _) = values
             .min_by_key(|(_, account)| account.attempted)
             .expect("there is a surplus");
-        let takes = |one: &&Operation| match one.function.as_str() {
-            "drain" => one.output.as_list().unwrap_or_default().contains(value),
-            function => function == "dequeue" && one.output == **value,
-        };
-        let mut takers = Vec::from_iter(history.clients().filter(|one| one.is_ok()).filter(takes));
+        let mut takers = Vec::from_iter(history.clients().filter(|one| taken(one).contains(value)));
         let last = takers.pop().expect("the value was taken");
         Report::fail(reason)
             .blaming(last)
@@ -141,15 +161,22 @@ fn judge(
     } else if !duplicated.is_empty() {
         surplus(format!("{} duplicated values", duplicated.len()))
             .with_evidence(duplicated.into_iter().take(8))
+    } else if let Some((taker, offer)) = taken_early(history) {
+        Report::fail(format!("{} was dequeued before its enqueue", offer.input))
+            .blaming(taker)
+            .citing([offer], "offered the value later")
     } else if lost_count > unknown_dequeues {
         let empty = history
             .clients()
             .find(|one| Some(one.invoked) == found_empty);
-        Report::fail(format!(
-            "{lost_count} elements were lost; dequeues of unknown outcome explain at most {unknown_dequeues}"
-        ))
-.blaming(empty.expect("a client has found the queue empty")).citing(enqueues().filter(|one| gone.contains(&one.input)), "enqueued a lost element")
-        .with_evidence(lost.into_iter().take(8))
+        let excuse = format!("dequeues of unknown outcome explain at most {unknown_dequeues}");
+        Report::fail(format!("{lost_count} elements were lost; {excuse}"))
+            .blaming(empty.expect("a client has found the queue empty"))
+            .citing(
+                enqueues().filter(|one| gone.contains(&one.input)),
+                "enqueued a lost element",
+            )
+            .with_evidence(lost.into_iter().take(8))
     } else if lost_count > 0 {
         Report::unknown(format!(
             "{lost_count} elements are missing; dequeues of unknown outcome may have taken them"

@@ -6,7 +6,7 @@
 //! the element again. If none does, the element is *lost*. If no read began after the element was
 //! known, it was *never read*, and nothing is claimed about it.
 //!
-//! A read must not show an element that was never added, or whose add failed.
+//! A read must not show an element twice, or one whose add has failed or has not begun.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ pub struct SetFull {
 /// The facts about an element in the history.
 #[derive(Clone, Copy)]
 struct Element {
-    outcome: Outcome,
+    /// Invocation of the first add that did not fail.
+    offered: u32,
     /// When the element was first known (event, nanoseconds).
     known: Option<(u32, u64)>,
     /// Return of the last read that shows the element.
@@ -76,23 +77,19 @@ impl SetFull {
     }
 }
 
-/// Collects the elements of all adds.
+/// Collects the elements of all adds that did not fail.
 fn added(history: &History) -> FxHashMap<&Value, Element> {
     let mut elements: FxHashMap<&Value, Element> = FxHashMap::default();
-    for operation in adds(history) {
+    for operation in adds(history).filter(|add| add.outcome != Outcome::Failed) {
         let acknowledged = operation.ended.filter(|_| operation.is_ok());
         let element = elements.entry(&operation.input).or_insert(Element {
-            outcome: operation.outcome,
+            offered: operation.invoked.order,
             known: None,
             last_seen: None,
             last_missed: None,
             stamp: usize::MAX,
             is_read: false,
         });
-        // If an element was added twice, one successful add is enough.
-        if element.outcome == Outcome::Failed || operation.is_ok() {
-            element.outcome = operation.outcome;
-        }
         element.known = earlier(
             element.known,
             acknowledged.map(|moment| (moment.order, moment.nanoseconds)),
@@ -114,12 +111,13 @@ fn see<'a>(
     elements: &mut FxHashMap<&Value, Element>,
 ) -> Vec<(&'a Value, &'a Operation)> {
     let mut unexpected = Vec::new();
-    for read in reads {
+    for (place, read) in reads.iter().enumerate() {
         let Some(ended) = read.ended else { continue };
         for value in read.output.as_list().unwrap_or_default() {
             deadline::look();
             match elements.get_mut(value) {
-                Some(element) if element.outcome != Outcome::Failed => {
+                Some(element) if element.offered <= ended.order && element.stamp != place => {
+                    element.stamp = place;
                     element.known = earlier(element.known, Some((ended.order, ended.nanoseconds)));
                     element.last_seen = element.last_seen.max(Some(ended.order));
                 }
@@ -189,7 +187,7 @@ impl SetFull {
         let report = if let Some((value, read)) = unexpected.first() {
             let lines = unexpected.iter().map(|(value, read)| {
                 format!(
-                    "{value} was read at {}, but no add of it took effect",
+                    "{value} was read at {}, twice or before an add of it took effect",
                     read.end()
                 )
             });
@@ -200,7 +198,7 @@ impl SetFull {
             .blaming(read)
             .citing(
                 adds(history).filter(|add| add.input == **value),
-                "has failed",
+                "offered the element",
             )
             .with_evidence(lines.take(8))
         } else if !lost.is_empty() {
@@ -347,6 +345,8 @@ mod tests {
                 let shows = |mask: &u8| mask >> value & 1 == 1;
                 let acknowledged = (*outcome != 0).then_some(start + length);
                 let seen = reads.iter().filter(|read| shows(&read.2)).map(|read| read.0 + read.1);
+                let is_early = seen.clone().any(|end| end < *start);
+                (lost, stale) = (lost || is_early, stale || is_early);
                 let Some(known) = seen.chain(acknowledged).min() else { continue };
                 for missing in reads.iter().filter(|read| !shows(&read.2) && known < read.0) {
                     let again = reads.iter().any(|read| shows(&read.2) && read.0 + read.1 >= missing.0);

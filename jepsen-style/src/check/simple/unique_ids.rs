@@ -44,7 +44,7 @@ impl UniqueIds {
             }
         }
         let report = match pair {
-            _ if count == 0 => Report::unknown("no id was generated"),
+            _ if count < 2 => Report::unknown("fewer than two ids were generated"),
             None => Report::pass(),
             Some((first, again)) => Report::fail(format!(
                 "{} ids were generated again: {}",
@@ -85,6 +85,7 @@ mod tests {
         let history = history([
             unknown(0, (0, 1), "generate", Value::Nil),
             ok(1, (2, 3), "generate", Value::Nil, 1),
+            ok(1, (4, 5), "generate", Value::Nil, 2),
         ]);
         assert_eq!(UniqueIds.check(&history).verdict, Verdict::Pass);
     }
