@@ -29,7 +29,8 @@ use crate::worlds::reached::THEN;
 pub const BRANCH_PERCENT: u32 = 50;
 /// The most branches of one run.
 const DEEPEST: usize = 4;
-/// The number of fresh runs before the first branch. With fewer runs, everything looks rare.
+/// Branches begin when so many runs, and two more for each scenario, have reached one event. Before
+/// that everything looks rare, and a fresh seed has more to offer: other requests and settings.
 const WARM_UP: u32 = 8;
 
 /// Yields runs, and learns from their reports.
@@ -174,7 +175,8 @@ impl<'a> Search<'a> {
     }
 
     fn branch(&mut self) -> Option<Turn> {
-        if self.corpus.values().all(|entry| entry.runs < WARM_UP) {
+        let least = WARM_UP + 2 * self.scenarios.len() as u32;
+        if self.corpus.values().all(|entry| entry.runs < least) {
             return None;
         }
         let mut steps: BTreeMap<&str, Vec<(&String, &CorpusEntry)>> = BTreeMap::new();

@@ -48,12 +48,15 @@ pub(super) struct Fakes {
     pub(super) leftovers: BTreeMap<HostId, String>,
     /// How often an operator has asked for new keys, or a file with the keys was lost.
     pub(super) reasons_for_keys: usize,
+    /// The members whose Node a supervisor has deleted while their kubelet ran.
+    pub(super) evicted: BTreeSet<u64>,
     starts: u64,
 }
 
 /// What a supervisor sets on its machine beside files.
 #[derive(Default)]
 pub(super) struct HostState {
+    pub(super) member: u64,
     pub(super) network: Option<Network>,
     /// Whether the present containerd has the pause image.
     pub(super) has_image: bool,
@@ -270,6 +273,11 @@ impl Machine {
             Some(name) => {
                 if request.method.as_str() == "DELETE" {
                     fakes.nodes.remove(name);
+                    let kubelet = fakes.runs.iter().find(|((host, program), run)| {
+                        host.to_string() == name && *program == Program::Kubelet && run.is_well()
+                    });
+                    let member = kubelet.map(|((host, _), _)| fakes.hosts[host].member);
+                    fakes.evicted.extend(member);
                 }
                 (200, object(name))
             }

@@ -131,6 +131,13 @@ impl<E: Engine> Cluster<'_, E> {
         if keys.is_some_and(|keys| keys.generation > 1 + reasons as u64) {
             return Err("the keys were replaced without a reason".to_owned());
         }
+        if let Some(row) = view
+            .members
+            .values()
+            .find(|it| fakes.evicted.contains(&it.id))
+        {
+            return Err(format!("the Node of the member {} was deleted", row.name));
+        }
         let members = view.members.values().map(|row| row.name.clone());
         let (members, nodes): (BTreeSet<_>, _) = (members.collect(), &fakes.nodes);
         if *nodes != members {

@@ -64,7 +64,14 @@ impl Supervised {
             running: Arc::default(),
         };
         // The machine may have booted.
-        fakes.lock().hosts.insert(host, HostState::default());
+        let member = node.identity().node.0;
+        fakes.lock().hosts.insert(
+            host,
+            HostState {
+                member,
+                ..HostState::default()
+            },
+        );
         let kubernetes = Some(Kubernetes::start(
             Arc::clone(&node),
             Arc::new(machine),
