@@ -2,7 +2,6 @@
 
 use super::super::response::PROPOSAL_DROPPED;
 use super::*;
-use crate::check::etcd::response::PROPOSAL_DROPPED;
 
 impl Story {
     /// Asserts that etcd may do this, and that it is wrong in any other store.
