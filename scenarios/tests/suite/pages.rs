@@ -142,7 +142,7 @@ fn page_of_a_run_that_shows_nothing() {
     let page = real("nothing-fires", 1);
     let evidence = assert_explained(&page, "coverage", "has struck");
     assert!(
-        evidence.contains("the faults that count: never"),
+        evidence.contains("the faults that count: crash"),
         "{evidence}"
     );
 }
