@@ -244,7 +244,8 @@ impl<'s> Batch<'s> {
             .as_ref()
             .err()
             .and_then(rusqlite::Error::sqlite_error);
-        *self.lost |= error.is_some_and(|it| it.extended_code == rusqlite::ffi::SQLITE_IOERR_FSYNC);
+        *self.lost |=
+            error.is_some_and(|it| it.extended_code.get() == rusqlite::ffi::SQLITE_IOERR_FSYNC);
         committed?;
         self.open = false;
         *self.held = None;
