@@ -28,7 +28,7 @@ use crate::history::faults::INSPECT;
 use crate::history::{History, Operation, PairError, Process};
 
 /// The number of operations in each phase without faults.
-const CALM: u64 = 60;
+const FAULT_FREE: u64 = 60;
 
 /// What a test does.
 pub struct Plan {
@@ -41,20 +41,20 @@ pub struct Plan {
     /// The mean time between two operations while faults strike.
     pub pause: Duration,
     /// How long the nodes may take to serve, at their start and after the heal.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The seed for operations, clients and kinds of faults.
     pub seed: u64,
 }
 
 impl Plan {
-    /// A test with 12 seconds of faults, 25 operations a second, and 30 seconds of patience.
+    /// A test with 12 seconds of faults, 25 operations a second, and a timeout of 30 seconds.
     pub fn new(workload: Workload, faults: Vec<Package>) -> Self {
         Self {
             workload,
             faults,
             time: Duration::from_secs(12),
             pause: Duration::from_millis(40),
-            patience: Duration::from_secs(30),
+            timeout: Duration::from_secs(30),
             seed: 1,
         }
     }
@@ -75,18 +75,18 @@ impl Plan {
             checker,
         } = self.workload;
         let load = Shared(Arc::new(Mutex::new(generator)));
-        let serve = || Box::new(time_limit(self.patience, everywhere(read.clone())));
-        let calm = || Box::new(time_limit(self.patience, limit(CALM, load.clone())));
+        let serve = || Box::new(time_limit(self.timeout, everywhere(read.clone())));
+        let fault_free = || Box::new(time_limit(self.timeout, limit(FAULT_FREE, load.clone())));
         let (faults, heal) = packages(&self.faults);
         let busy = any(vec![faults, Box::new(stagger(self.pause, load.clone()))]);
         let inspect = each([Ask::new(INSPECT)]).by_nemesis();
         let mut phases = phases(vec![
             serve(),
-            calm(),
+            fault_free(),
             Box::new(time_limit(self.time, busy)),
             heal,
             serve(),
-            calm(),
+            fault_free(),
             serve(),
             Box::new(inspect),
         ]);

@@ -114,7 +114,7 @@ fn run(script: &str, faults: Package) -> Result<String, Failed> {
     let store = Processes::start([command])?.led_by(|| Some(1));
     let plan = Plan {
         time: Duration::from_secs(1),
-        patience: Duration::from_secs(4),
+        timeout: Duration::from_secs(4),
         ..Plan::new(set(), vec![faults])
     };
     let asked = address.clone();

@@ -15,7 +15,7 @@ const ARMED: i64 = 1;
 pub(super) fn may_be_raised(judge: &Judge<'_>, call: &Call) -> bool {
     // A node that reaches its leader has applied what was acknowledged a second ago.
     let known = call.began.saturating_sub(SECOND);
-    let may_lag = !judge.excuses.is_calm((known, call.ended));
+    let may_lag = !judge.excuses.is_fault_free((known, call.ended));
     let is_over = |arm: &Call| {
         let ends_it = |it: &Call| {
             matches!(

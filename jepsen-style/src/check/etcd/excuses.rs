@@ -83,12 +83,12 @@ impl Excuses {
     }
 
     /// Whether it is certain that nothing disturbs any node during `span`.
-    pub fn is_calm(&self, span: (Time, Time)) -> bool {
+    pub fn is_fault_free(&self, span: (Time, Time)) -> bool {
         !self.cover(&DISTURBANCES, None, span)
     }
 
     /// The end of the last disturbance that has begun by `time`, if that is known.
-    pub(super) fn calm_from(&self, time: Time) -> Option<Time> {
+    pub(super) fn fault_free_from(&self, time: Time) -> Option<Time> {
         let ends = self.known(&DISTURBANCES, (0, time)).map(|it| it.span.1);
         (*self != Self::Unknown).then(|| ends.max().unwrap_or(0))
     }

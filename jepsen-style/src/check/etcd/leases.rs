@@ -375,13 +375,13 @@ pub(super) fn keys_end(judge: &Judge<'_>) -> Result<(), (usize, String)> {
             continue;
         };
         let led_since = *term_since.entry(header.term).or_insert(call.ended);
-        let calm = judge.conditions.excuses.calm_from(call.ended);
+        let fault_free = judge.conditions.excuses.fault_free_from(call.ended);
         for (id, life) in &judge.leases.0 {
             let Some((last_change, is_over)) = attached.get_mut(id) else {
                 continue;
             };
             let due = healed.map(|healed| {
-                let settled = calm.unwrap_or(Time::MAX).min(healed + AFTERMATH);
+                let settled = fault_free.unwrap_or(Time::MAX).min(healed + AFTERMATH);
                 let counted_from = life.renewed.max(settled).max(led_since);
                 counted_from.saturating_add(nanoseconds(life.ttl) + DELAY)
             });

@@ -83,8 +83,8 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
 /// Checks that automatic compaction has kept up while nothing disturbed it.
 fn is_compacted_in_time(judge: &Judge<'_>, call: &Call, compacted: i64) -> Result<(), String> {
     let since = call.began.saturating_sub(COMPACTED_WITHIN);
-    let is_calm = judge.excuses.is_calm((since, call.ended));
-    let Some(kept) = judge.conditions.retention.filter(|_| is_calm) else {
+    let is_fault_free = judge.excuses.is_fault_free((since, call.ended));
+    let Some(kept) = judge.conditions.retention.filter(|_| is_fault_free) else {
         return Ok(());
     };
     let due = judge.bounds.told.before(since) - kept;

@@ -55,7 +55,7 @@ fn is_excused(judge: &Judge<'_>, call: &Call, error: &Error) -> bool {
             .filter(is_other)
             .filter_map(|it| it.transfer(judge.conditions));
         return here(Cause::Node)
-            || !judge.conditions.excuses.is_calm(span)
+            || !judge.conditions.excuses.is_fault_free(span)
             || earlier.any(|(_, end)| end + AFTER_TRANSFER > call.began);
     }
     let is_anonymous = call

@@ -86,7 +86,7 @@ pub struct Conditions {
 impl Conditions {
     /// Whether no fault has an effect between two times.
     pub(super) fn is_settled(&self, from: Time, to: Time) -> bool {
-        self.excuses.is_calm((from, to))
+        self.excuses.is_fault_free((from, to))
             || self.healed.is_some_and(|healed| healed + AFTERMATH < from)
     }
 

@@ -345,7 +345,7 @@ impl<'a> Stream<'a> {
         let due = self.call.ended.saturating_sub(SENT_WITHIN);
         let (judge, call) = (self.judge, self.call);
         let is_healed = judge.conditions.healed.is_some_and(|healed| healed <= due);
-        let told = if judge.excuses.is_calm((due, call.ended)) {
+        let told = if judge.excuses.is_fault_free((due, call.ended)) {
             judge.bounds.told.before(due)
         } else if is_healed && process(judge.conditions, call, self.header).is_some() {
             // A spare may have told the revisions of another member than that of this stream.
