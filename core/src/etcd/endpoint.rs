@@ -15,7 +15,7 @@
 
 use std::net::IpAddr;
 
-use http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use http::header::{HOST, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderValue, Method as Verb, Response, Version};
 use tonic::Status;
@@ -23,7 +23,7 @@ use tonic::Status;
 use super::{MAX_HEADER_BYTES, gateway, pages};
 use crate::etcd_error::EtcdError;
 use crate::paths::{self, Callers};
-use crate::transport::grpc::unknown_method;
+use crate::transport::grpc::{is_grpc, unknown_method};
 use crate::transport::{Body, Request};
 
 /// The most headers of a request. A full `HeaderMap` panics when a further header is added.
@@ -98,13 +98,6 @@ fn encoded_bytes(text: &[u8]) -> usize {
     let is_common = |byte: &&u8| byte.is_ascii_alphanumeric() || b" %-./:=_".contains(*byte);
     let common = text.iter().filter(is_common).count();
     common + 4 * (text.len() - common)
-}
-
-fn is_grpc(request: &Request) -> bool {
-    let kind = request.headers().get(CONTENT_TYPE);
-    request.version() == Version::HTTP_2
-        && request.method() == Verb::POST
-        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// The response to a request that has no [`Endpoint`], in the protocol of the request.

@@ -161,15 +161,24 @@ impl<B: Backend> ClientApi<B> {
     async fn grpc(&self, connection: &Connection, claim: &Claim, request: Request) -> Response {
         let call = self.metrics.calls.begin(request.uri().path());
         let required = RequiresLeader::of(&request);
+        let mut slot = None;
+        let serving = async {
+            slot = Some(claim.share.call(&request)?);
+            self.within_share(connection, claim, request).await
+        };
         let mut routed = tokio::select! {
             biased;
-            routed = self.within_share(connection, claim, request) => routed,
+            routed = serving => routed,
             error = RequiresLeader::missed(required, &*self.backend) => Err(error.into()),
         };
         if let Some(required) = required {
             routed = routed.map(|response| required.guard(response, &self.backend));
         }
-        let response = routed.unwrap_or_else(tonic::Status::into_http);
+        let mut response = routed.unwrap_or_else(tonic::Status::into_http);
+        // An error keeps the slot too, because in JSON it has a text.
+        if let Some(slot) = slot {
+            hold_until_sent(&mut response, slot);
+        }
         match call {
             Some(call) => call.respond(response),
             None => response,
@@ -198,7 +207,7 @@ impl<B: Backend> ClientApi<B> {
         }
     }
 
-    /// Serves a gRPC call with the slots, the memory and the time that its caller may use.
+    /// Serves a gRPC call with the memory and the time that its caller may use.
     async fn within_share(
         &self,
         connection: &Connection,
@@ -206,7 +215,6 @@ impl<B: Backend> ClientApi<B> {
         request: Request,
     ) -> Result<Response, tonic::Status> {
         let share = &claim.share;
-        let slot = share.call(&request)?;
         let is_user = matches!(share.holder, Holder::User(_));
         let charged = is_user.then(|| self.users.charge(&share.holder, connection));
         let connection = charged.as_ref().unwrap_or(connection);
@@ -219,7 +227,6 @@ impl<B: Backend> ClientApi<B> {
         if let Some(end) = end {
             response = response.map(|body| end_at(body, end, late()));
         }
-        hold_until_sent(&mut response, slot);
         Ok(response)
     }
 

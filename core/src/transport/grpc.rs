@@ -221,6 +221,15 @@ pub fn error_trailers(status: &Status) -> Result<Frame<bytes::Bytes>, Status> {
     Ok(Frame::trailers(trailers))
 }
 
+/// Whether a request speaks gRPC.
+#[must_use]
+pub fn is_grpc(request: &Request) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    request.version() == http::Version::HTTP_2
+        && request.method() == http::Method::POST
+        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// The error for a path that names no method. A long path is cut, because no pool counts an error
 /// that its client does not read.
 pub fn unknown_method(path: &str) -> Status {

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use futures_util::FutureExt as _;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -19,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::sync::oneshot;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::connection_registry::Ending;
 use super::http2::{self, Settings};
@@ -28,8 +30,8 @@ use super::protocol_sniff::{self, Protocol};
 use super::server::Server;
 use super::tracked::Tracked;
 use super::{
-    Connection, Http1, OWN_SERVICES, Permit, Request, RequestBody, Strangers, Windows, call_weight,
-    deadline,
+    Body, Connection, Http1, OWN_SERVICES, Permit, Request, RequestBody, Response, Strangers,
+    Windows, call_weight, deadline, grpc,
 };
 use crate::etcd_error::EtcdError;
 use crate::runtime::{self, Stream};
@@ -193,6 +195,7 @@ impl Session<'_> {
         request: Request,
     ) -> impl Future<Output = http::Response<Tracked>> + Send + use<> {
         let limit = deadline::from_headers(request.headers());
+        let is_grpc = grpc::is_grpc(&request);
         self.activity.fetch_add(1, Ordering::Relaxed);
         let _activity = Arc::clone(&self.activity);
         let (handler, slots) = (Arc::clone(&self.server.handler), self.server.slots.clone());
@@ -206,17 +209,23 @@ impl Session<'_> {
                 refusals.fetch_add(1, Ordering::Relaxed);
             })?;
             let handled = deadline::within(limit, handler.handle(Arc::clone(&connection), request));
-            let mut response = handled.await.map_err(|_| EtcdError::DeadlineExceeded)?;
-            let slot = match slot.or_else(|| response.extensions_mut().remove::<Arc<Permit>>()) {
-                // The text of an error, which the client may never read.
-                None if !response.body().is_end_stream() => Some(take(1)?),
-                slot => slot,
-            };
+            let late = |_| refusal(EtcdError::DeadlineExceeded, is_grpc);
+            let mut response = handled.await.unwrap_or_else(late);
+            let mut slot = slot.or_else(|| response.extensions_mut().remove::<Arc<Permit>>());
+            // The text of an error, which the client may never read.
+            if slot.is_none() && !response.body().is_end_stream() {
+                match take(1) {
+                    Ok(taken) => slot = Some(taken),
+                    Err(full) if response.status().is_success() => return Err(full),
+                    // "Too many requests" would deny that the request may have had an effect.
+                    Err(_) => *response.body_mut() = Body::default(),
+                }
+            }
             Ok::<_, EtcdError>((response, slot))
         };
-        serving.map(|served| {
-            let refusal = |error| (Status::from(error).into_http(), None);
-            let (response, slot) = served.unwrap_or_else(refusal);
+        serving.map(move |served| {
+            let refused = |error| (refusal(error, is_grpc).map(|_| Body::default()), None);
+            let (response, slot) = served.unwrap_or_else(refused);
             response.map(|body| Tracked {
                 body,
                 _activity,
@@ -256,4 +265,22 @@ impl Session<'_> {
             before = requests;
         }
     }
+}
+
+/// The listener's own error. An error of gRPC has the HTTP status 200, which any other client
+/// would take for success.
+fn refusal(error: EtcdError, is_grpc: bool) -> Response {
+    let status = Status::from(error);
+    if is_grpc {
+        return status.into_http();
+    }
+    let content = serde_json::json!({"code": status.code() as i32, "message": status.message()});
+    let mut response = Response::new(Body::page(content.to_string()));
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, json);
+    *response.status_mut() = match status.code() {
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::TOO_MANY_REQUESTS,
+    };
+    response
 }

@@ -10,7 +10,7 @@ use super::*;
 async fn call_without_deadline(
     address: &str,
     request: http::Request<tonic::body::Body>,
-) -> http::HeaderMap {
+) -> http::response::Parts {
     let stream = runtime::connect(address).await.unwrap();
     let (mut sender, connection) = hyper::client::conn::http2::handshake(
         hyper_rt::TaskExecutor,
@@ -25,7 +25,7 @@ async fn call_without_deadline(
         .send_request(http::Request::from_parts(parts, body))
         .await
         .unwrap();
-    response.headers().clone()
+    response.into_parts().0
 }
 
 #[tokio::test]
@@ -35,11 +35,26 @@ async fn call_ends_when_its_caller_s_time_is_over() {
     gated
         .headers_mut()
         .insert("grpc-timeout", "20m".parse().unwrap());
-    let headers = call_without_deadline(&server.address, gated).await;
+    let headers = call_without_deadline(&server.address, gated).await.headers;
     let status = Status::from_header_map(&headers).unwrap();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert_eq!(status.message(), "etcdserver: context deadline exceeded");
     server.gated_calls_ended(1).await;
+}
+
+#[tokio::test]
+async fn error_of_the_listener_is_no_success_of_http() {
+    for (max_requests, path, status) in [(9, GATED, 504), (0, GATED, 504), (0, "/page", 429)] {
+        let server = TestServer::start(ServerOptions {
+            max_requests,
+            ..options()
+        })
+        .await;
+        let request = http::Request::post(path).header("grpc-timeout", "20m");
+        let request = request.body(tonic::body::Body::empty()).unwrap();
+        let head = call_without_deadline(&server.address, request).await;
+        assert_eq!(head.status, status, "{path} with {max_requests} slots");
+    }
 }
 
 #[tokio::test]

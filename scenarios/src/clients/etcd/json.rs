@@ -86,6 +86,10 @@ impl Route {
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             text.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
+        // A node drops the text of an error while too many such texts wait to be read.
+        if text.is_empty() && [503, 504].contains(&head.status.as_u16()) {
+            return Err(Status::unavailable(head.status.to_string()));
+        }
         let malformed = || {
             let text = String::from_utf8_lossy(&text);
             Status::internal(format!("the gateway sent {}: {text}", head.status))

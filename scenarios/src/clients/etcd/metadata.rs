@@ -62,8 +62,7 @@ impl Metadata {
             encoding,
             requires_leader: is_drawn(),
             timeout: TIMEOUT,
-            // At the deadline of a JSON call a node responds in the form of gRPC.
-            has_deadline: is_drawn() && encoding != Encoding::Json,
+            has_deadline: is_drawn(),
             token_header: if is_drawn() { "authorization" } else { "token" },
             ignored: IGNORED.into_iter().filter(|_| is_drawn()).collect(),
         }
