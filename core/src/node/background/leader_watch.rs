@@ -15,7 +15,7 @@ use crate::membership::MemberView;
 use crate::membership::status::ReceivedStatus;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
-use crate::runtime;
+use crate::runtime::{self, watch};
 
 /// How often a node checks that its leader responds.
 const ROUND: Duration = Duration::from_secs(10);
@@ -62,7 +62,6 @@ pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
                 );
             }
             node.leader.search().await;
-            show_view_to_voters(&node).await;
             if let Some(expulsion) = expulsion(&node.members.view(), me).await {
                 report(&node, &mut reported, describe(expulsion));
             }
@@ -85,14 +84,21 @@ fn count_unreached(node: &NodeContext, rounds: u32, is_lost: bool) -> u32 {
     if is_lost { rounds.saturating_add(1) } else { 0 }
 }
 
-/// Sends this node's member view to the other voters, if this node votes.
+/// Sends this node's member view to the other voters, while this node votes and has no leader.
 ///
 /// A voter that was away may know only voters that are gone. It does not vote before it has learned
 /// of the new ones ([`RollbackCheck`](crate::raft::rollback::check::RollbackCheck)).
-async fn show_view_to_voters(node: &NodeContext) {
-    let mut voters = node.members.newest_view().voters();
-    if voters.remove(&node.identity().node) {
-        join_all(voters.into_iter().map(|to| node.members.show_view(to))).await;
+pub(crate) async fn show_view_to_voters(node: Arc<NodeContext>, has_leader: watch::Sender<bool>) {
+    let mut has_leader = has_leader.subscribe();
+    while has_leader.wait_for(|has_leader| !has_leader).await.is_ok() {
+        let round = node.replica.rollback_check().timeout();
+        let next = runtime::now() + round;
+        let mut voters = node.members.newest_view().voters();
+        if voters.remove(&node.identity().node) {
+            let shown = join_all(voters.into_iter().map(|to| node.members.show_view(to)));
+            let _sent_again = runtime::timeout(round, shown).await;
+        }
+        runtime::sleep(next.since(runtime::now())).await;
     }
 }
 

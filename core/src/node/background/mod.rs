@@ -91,6 +91,10 @@ pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> 
         runtime::spawn(async move { rotator.run().await }),
         runtime::spawn(async move { role.run().await }),
         runtime::spawn(leader_watch::run(context(), Arc::clone(&node.status))),
+        runtime::spawn(leader_watch::show_view_to_voters(
+            context(),
+            node.has_leader.clone(),
+        )),
         runtime::spawn(announcer),
         runtime::spawn(view_watch.run()),
         runtime::spawn(role_controller.run()),
