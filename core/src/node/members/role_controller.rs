@@ -30,7 +30,7 @@ use crate::proto::store;
 use crate::raft::replica::Replica;
 use crate::raft::rpc::peers::with_timeout;
 use crate::raft::types::{Metrics, StoredMembership, term_of};
-use crate::runtime::{self, WallTime, fault_point};
+use crate::runtime::{self, Instant, WallTime, fault_point};
 use crate::state::{StateError, command};
 use crate::tls::validity::NODE_LIFE;
 
@@ -49,6 +49,8 @@ pub(crate) struct RoleController {
     policy: Policy,
     /// This leader's observations in its current term.
     watch: Option<LeaderObservations>,
+    /// Since when this process has known each member, also as a follower.
+    known_since: BTreeMap<NodeId, Instant>,
     /// The last step, if it failed. It is tried four times a second.
     failed: Option<FailedStep>,
 }
@@ -87,6 +89,7 @@ impl RoleController {
             clocks,
             policy,
             watch: None,
+            known_since: BTreeMap::new(),
             failed: None,
         }
     }
@@ -94,7 +97,17 @@ impl RoleController {
     pub(crate) async fn run(mut self) {
         loop {
             runtime::next_round(ROUND).await;
+            self.note_members();
             self.round().await;
+        }
+    }
+
+    fn note_members(&mut self) {
+        let view = self.members.view();
+        self.known_since
+            .retain(|node, _| view.members.contains_key(node));
+        for node in view.members.keys() {
+            self.known_since.entry(*node).or_insert_with(runtime::now);
         }
     }
 
@@ -316,7 +329,10 @@ impl RoleController {
         };
         for member in members {
             let settled = WallTime::from_millis(member.admitted_at_ms) + self.policy.stabilisation;
-            let arrival = if settled <= runtime::wall() {
+            // The time of the admission is from another node's clock, which may be ahead.
+            let known = self.known_since.get(&NodeId(member.id));
+            let is_familiar = known.is_some_and(|it| now.since(*it) >= self.policy.stabilisation);
+            let arrival = if is_familiar || settled <= runtime::wall() {
                 Arrival::Established
             } else {
                 Arrival::Newcomer
