@@ -34,7 +34,9 @@ impl Upkeep {
             let Some(deferred) = self.instance.with(|instance| instance.deferred.clone()) else {
                 return Err(io::Error::other("the state is not open"));
             };
-            let step = deferred.run(|state| state.compact_step(SWEEP));
+            let step = deferred.run(|state| {
+                state.compact_step(runtime::limit!("limit/page.keys", SWEEP as usize) as u32)
+            });
             match step.await.map_err(io::Error::other)? {
                 Sweep::Done => return Ok(()),
                 // Let the writes that came meanwhile go first.

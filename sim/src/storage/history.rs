@@ -51,9 +51,11 @@ pub(super) enum End {
 
 impl From<DatabaseError> for End {
     fn from(error: DatabaseError) -> Self {
-        use DatabaseError::{Full, Io, Sqlite};
+        use DatabaseError::{Ended, Full, Io, Sqlite};
         match error {
-            Io { .. } | Full { .. } | Sqlite { .. } => Self::Failed(error.to_string()),
+            Ended { .. } | Io { .. } | Full { .. } | Sqlite { .. } => {
+                Self::Failed(error.to_string())
+            }
             refusal => Self::Broken(refusal.to_string()),
         }
     }

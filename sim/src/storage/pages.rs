@@ -75,6 +75,9 @@ impl Model for Follower {
     fn draw(history: &mut History<'_>) -> Result<Self, End> {
         history.limit("limit/sql.part-pages", &[1, 2, 3, 128]);
         history.limit("limit/sql.piece-pages", &[2, 3, 7, 48]);
+        history.limit("limit/snapshot.bytes", &[2_000, 240 << 10]);
+        history.limit("limit/page.bytes", &[1, 4 << 20]);
+        history.limit("limit/state.cache-kib", &[16, 2_000]);
         Ok(Self {
             script: Rc::new(Script::draw(history)?),
             mode: OpenMode::CreateIfMissing,

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::bytes::Bytes;
-use quorate::proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, PutRequest};
+use quorate::proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
+};
 use quorate::proto::store::command::Body;
 use quorate::proto::store::sql_command::Action;
 use quorate::proto::store::{Command, LogId, SqlChange, SqlCommand, SqlCreate, SqlNothing};
@@ -81,7 +83,7 @@ impl Script {
         let mut leader = Leader {
             state: State::open(&history.place, OpenMode::CreateIfMissing)?,
             readers: Arc::new(Readers::open(&history.place)?),
-            others: history.one_of(&[4, 4, 22]),
+            others: history.one_of(&[4, 22]),
             send_every: history.one_of(&[1, 2, 4]),
             history,
             term: 1,
@@ -135,7 +137,7 @@ impl Leader<'_, '_> {
     /// Applies an entry that changes no page.
     fn other_entry(&mut self) -> Result<(), End> {
         let rng = &mut self.history.rng;
-        let body = match rng.random_range(0..8) {
+        let body = match rng.random_range(0..10) {
             0 => about(NAMES[0], Action::TokenHash(vec![rng.random(); 32].into())),
             1 => Body::Compact(CompactionRequest {
                 revision: self.state.revision().0,
@@ -145,6 +147,10 @@ impl Leader<'_, '_> {
                 action: rng.random_range(1..=2),
                 member_id: 0,
                 alarm: AlarmType::Nospace.into(),
+            }),
+            4 => Body::DeleteRange(DeleteRangeRequest {
+                key: vec![rng.random_range(1..4)].into(),
+                ..DeleteRangeRequest::default()
             }),
             _ => Body::Put(PutRequest {
                 key: vec![rng.random_range(1..4)].into(),
@@ -274,7 +280,7 @@ impl Leader<'_, '_> {
         let (mut batch, command) = (self.state.begin()?, command(body));
         let response = batch.apply(id, Some(&command), None)?;
         batch.commit(Durability::Lazy)?;
-        self.state.compact_step(2)?;
+        self.state.compact_step(self.history.one_of(&[2, 100]))?;
         let (databases, digest) = (self.databases.clone(), self.state.snapshots().digest()?);
         let entry = Entry {
             id,
@@ -285,14 +291,8 @@ impl Leader<'_, '_> {
         };
         let views = entry.compare(&self.readers)?;
         self.script.entries.push(entry);
-        if self.history.rng.random_ratio(
-            1,
-            if self.sending.is_empty() {
-                2
-            } else {
-                5 * self.send_every
-            },
-        ) {
+        let rarity = [2, 16 * self.send_every][self.sending.len().min(1)];
+        if self.history.rng.random_ratio(1, rarity) {
             let is_staged = views.iter().any(|view| view.database().staged.is_some());
             self.history.count(if is_staged {
                 "snapshot between parts"

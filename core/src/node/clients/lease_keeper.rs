@@ -410,8 +410,15 @@ impl LeaseKeeper {
         let Ok(_order) = self.checkpoints.try_write() else {
             return Ok(());
         };
-        let due = self
-            .with_clock(|clock, term| (clock.checkpoint(runtime::now(), WRITTEN_TOGETHER), term));
+        let due = self.with_clock(|clock, term| {
+            (
+                clock.checkpoint(
+                    runtime::now(),
+                    runtime::limit!("limit/batch.entries", WRITTEN_TOGETHER),
+                ),
+                term,
+            )
+        });
         match due.await? {
             Some((leases, term)) if !leases.is_empty() => {
                 self.write_checkpoints(leases, term).await

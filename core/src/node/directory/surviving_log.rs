@@ -118,7 +118,10 @@ impl SurvivingLog {
                 continue;
             }
             loop {
-                let page = part.read(next..u64::MAX, PAGE_BYTES)?;
+                let page = part.read(
+                    next..u64::MAX,
+                    crate::runtime::limit!("limit/page.bytes", PAGE_BYTES),
+                )?;
                 let Some(last) = page.last() else {
                     return Ok(());
                 };

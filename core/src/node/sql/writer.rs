@@ -167,7 +167,10 @@ impl Writer {
         let full = {
             let queue = self.queue.lock();
             let waiting = queue.waiting.as_ref();
-            let full = waiting.filter(|group| group.layer.bytes() > GROUP_BYTES);
+            let full = waiting.filter(|group| {
+                group.layer.bytes()
+                    > runtime::limit!("limit/page.bytes", GROUP_BYTES as usize) as u64
+            });
             full.map(Group::ticket)
         };
         if let Some(full) = full {

@@ -149,7 +149,9 @@ impl StateMachine {
             .log_id
             .map_or(0, |id| id.index + 1);
         while next < committed {
-            let end = committed.min(next + CATCH_UP_ENTRIES);
+            let end = committed.min(
+                next + runtime::limit!("limit/batch.entries", CATCH_UP_ENTRIES as usize) as u64,
+            );
             let entries = log.entries_stream(next..end).await;
             self.apply(entries.map_ok(|entry| (entry, None))).await?;
             next = end;
@@ -172,7 +174,7 @@ impl StateMachine {
     /// under load a transaction is nearly always open.
     fn clean_up(&mut self, bytes: usize) {
         self.unmoved = self.unmoved.saturating_add(bytes);
-        if self.unmoved < CHECKPOINT_BYTES {
+        if self.unmoved < runtime::limit!("limit/state.checkpoint-bytes", CHECKPOINT_BYTES) {
             return;
         }
         self.unmoved = 0;

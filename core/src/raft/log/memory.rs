@@ -412,7 +412,7 @@ impl Memory {
 
     /// Drops durable entries from memory beyond the bound, oldest first.
     fn trim(&mut self) {
-        while self.tail_bytes > TAIL_BYTES
+        while self.tail_bytes > crate::runtime::limit!("limit/log.tail-bytes", TAIL_BYTES)
             && let Some(oldest) = self.tail.first_entry()
             && oldest.get().0 <= self.durable
         {

@@ -43,7 +43,10 @@ impl Pieces {
         if self.read.len() == 0 && self.rest.start < self.rest.end {
             self.read = self
                 .log
-                .read(self.rest.clone(), READ_BYTES)
+                .read(
+                    self.rest.clone(),
+                    crate::runtime::limit!("limit/log.read-bytes", READ_BYTES),
+                )
                 .await?
                 .into_iter();
         }
@@ -97,7 +100,11 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, READ_BYTES).await
+        self.read(
+            start..end,
+            crate::runtime::limit!("limit/log.read-bytes", READ_BYTES),
+        )
+        .await
     }
 }
 

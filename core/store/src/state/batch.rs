@@ -238,15 +238,7 @@ impl<'s> Batch<'s> {
             // right what was written after its revocation.
             self.shared_auth.set(self.auth);
         }
-        let committed = self.connection.prepare_cached("COMMIT")?.execute([]);
-        // Even a lazy commit may sync: SQLite does so when it begins the write-ahead log anew.
-        let error = committed
-            .as_ref()
-            .err()
-            .and_then(rusqlite::Error::sqlite_error);
-        *self.lost |=
-            error.is_some_and(|it| it.extended_code.get() == rusqlite::ffi::SQLITE_IOERR_FSYNC);
-        committed?;
+        self.connection.prepare_cached("COMMIT")?.execute([])?;
         self.open = false;
         *self.held = None;
         if let Some(membership) = self.new_membership.take() {

@@ -155,19 +155,22 @@ fn sum_versions(view: &mut SnapshotView) -> Result<u128, StateError> {
     let bound = counters.end_of(counters.compacted);
     let mut sum = 0_u128;
     loop {
-        let page = view.page(PAGE_BYTES, |connection, row| {
-            let visible = row.position >= bound || row.version > 0;
-            let mut part = if visible { hash_version(&row) } else { 0 };
-            let supersedes = row.position >= swept && row.position < bound;
-            // A deletion up to the compacted revision was never added.
-            if supersedes
-                && let Some(old) =
-                    SnapshotView::version(connection, row.prev)?.filter(|old| old.version > 0)
-            {
-                part = part.wrapping_sub(hash_version(&old));
-            }
-            Ok(part)
-        })?;
+        let page = view.page(
+            crate::runtime::limit!("limit/snapshot.bytes", PAGE_BYTES),
+            |connection, row| {
+                let visible = row.position >= bound || row.version > 0;
+                let mut part = if visible { hash_version(&row) } else { 0 };
+                let supersedes = row.position >= swept && row.position < bound;
+                // A deletion up to the compacted revision was never added.
+                if supersedes
+                    && let Some(old) =
+                        SnapshotView::version(connection, row.prev)?.filter(|old| old.version > 0)
+                {
+                    part = part.wrapping_sub(hash_version(&old));
+                }
+                Ok(part)
+            },
+        )?;
         if page.is_empty() {
             return Ok(sum);
         }

@@ -41,7 +41,11 @@ pub(super) fn range(
         is_long = true;
         Err(StateError::Closed.into())
     };
-    let mut slices = Slices::first_only(MOST_KEYS, MOST_BYTES, give_up);
+    let mut slices = Slices::first_only(
+        crate::runtime::limit!("limit/page.keys", MOST_KEYS),
+        MOST_BYTES,
+        give_up,
+    );
     let response = range::range(connection, view, request, total, &mut slices);
     if is_long {
         Ok(None)

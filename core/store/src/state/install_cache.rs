@@ -51,7 +51,7 @@ impl InstallCache {
         }
         self.kept.insert(key.into(), newest);
         self.bytes += key.len() + KEPT_BESIDES;
-        if self.bytes > MOST_KEPT {
+        if self.bytes > crate::runtime::limit!("limit/page.bytes", MOST_KEPT) {
             self.write(keyspace)?;
         }
         Ok(())

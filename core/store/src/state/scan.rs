@@ -75,7 +75,7 @@ impl<'p> Slices<'p> {
     pub(super) fn of(rows: usize, pause: &'p mut dyn FnMut(i64) -> Result<(), ReadError>) -> Self {
         Self {
             rows,
-            bytes: SLICE_BYTES,
+            bytes: crate::runtime::limit!("limit/page.bytes", SLICE_BYTES),
             counts_all: true,
             pause,
         }

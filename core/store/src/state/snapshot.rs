@@ -21,6 +21,7 @@ use crate::proto::store::{
     SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotLease, SnapshotRecords, SnapshotVersion,
     SnapshotVersions, User,
 };
+use crate::runtime::limit;
 use crate::storage::sqlite::Databases;
 
 /// The format of the stream.
@@ -31,6 +32,10 @@ const CHUNK_BYTES: usize = 240 << 10;
 
 /// Most records of the cluster's tables in one message.
 const CHUNK_RECORDS: usize = 256;
+
+fn chunk_bytes() -> usize {
+    limit!("limit/snapshot.bytes", CHUNK_BYTES)
+}
 
 /// Makes views of the state at one entry, on any thread.
 #[derive(Clone, Debug)]
@@ -102,10 +107,10 @@ impl SnapshotReader {
     fn read_page(&mut self) -> Result<(), StateError> {
         let mut versions = Vec::new();
         let mut bytes = 0;
-        for row in self.view.page(CHUNK_BYTES, |_, row| Ok(row))? {
+        for row in self.view.page(chunk_bytes(), |_, row| Ok(row))? {
             for version in cut(row) {
                 let size = version.key.len() + version.value.len() + 64;
-                if bytes + size > CHUNK_BYTES && !versions.is_empty() {
+                if bytes + size > chunk_bytes() && !versions.is_empty() {
                     self.ready.push_back(Content::Versions(SnapshotVersions {
                         versions: std::mem::take(&mut versions),
                     }));
@@ -179,7 +184,7 @@ fn cut(row: Row) -> impl Iterator<Item = SnapshotVersion> {
             })
         })?;
         Some(SnapshotVersion {
-            value: value.split_to(value.len().min(CHUNK_BYTES / 2)),
+            value: value.split_to(value.len().min(chunk_bytes() / 2)),
             continued: !value.is_empty(),
             ..piece
         })
@@ -209,25 +214,37 @@ fn first_contents(view: &SnapshotView) -> Vec<Content> {
         alarms: records.alarms.clone(),
         ..SnapshotRecords::default()
     });
-    for members in records.members.chunks(CHUNK_RECORDS) {
+    for members in records
+        .members
+        .chunks(limit!("limit/page.keys", CHUNK_RECORDS))
+    {
         push(SnapshotRecords {
             members: members.to_vec(),
             ..SnapshotRecords::default()
         });
     }
-    for tombstones in records.tombstones.chunks(CHUNK_RECORDS) {
+    for tombstones in records
+        .tombstones
+        .chunks(limit!("limit/page.keys", CHUNK_RECORDS))
+    {
         push(SnapshotRecords {
             tombstones: tombstones.to_vec(),
             ..SnapshotRecords::default()
         });
     }
-    for tokens in records.tokens.chunks(CHUNK_RECORDS) {
+    for tokens in records
+        .tokens
+        .chunks(limit!("limit/page.keys", CHUNK_RECORDS))
+    {
         push(SnapshotRecords {
             tokens: tokens.to_vec(),
             ..SnapshotRecords::default()
         });
     }
-    for leases in records.leases.chunks(CHUNK_RECORDS * 16) {
+    for leases in records
+        .leases
+        .chunks(limit!("limit/page.keys", CHUNK_RECORDS * 16))
+    {
         let leases = leases
             .iter()
             .map(|lease| SnapshotLease {
@@ -270,7 +287,7 @@ fn grouped<M: Message>(records: impl Iterator<Item = M>) -> Vec<Vec<M>> {
     for record in records {
         bytes += record.encoded_len();
         match groups.last_mut() {
-            Some(group) if bytes <= CHUNK_BYTES => group.push(record),
+            Some(group) if bytes <= chunk_bytes() => group.push(record),
             _ => {
                 bytes = record.encoded_len();
                 groups.push(vec![record]);

@@ -108,23 +108,26 @@ impl Versions {
     /// # Errors
     /// When the state cannot be read, or was replaced by a received one.
     pub fn next_page(&mut self) -> Result<Vec<Version>, StateError> {
-        self.view.page(PAGE_BYTES, |_, row| {
-            let revision = row.position.revision(row.shift);
-            let is_deletion = row.version == 0;
-            let kv = KeyValue {
-                key: row.key,
-                create_revision: row.created,
-                mod_revision: if is_deletion { 0 } else { revision.0 },
-                version: row.version,
-                value: row.value,
-                lease: row.lease,
-            };
-            Ok(Version {
-                revision,
-                change: row.position.change(),
-                is_deletion,
-                kv,
-            })
-        })
+        self.view.page(
+            crate::runtime::limit!("limit/page.bytes", PAGE_BYTES),
+            |_, row| {
+                let revision = row.position.revision(row.shift);
+                let is_deletion = row.version == 0;
+                let kv = KeyValue {
+                    key: row.key,
+                    create_revision: row.created,
+                    mod_revision: if is_deletion { 0 } else { revision.0 },
+                    version: row.version,
+                    value: row.value,
+                    lease: row.lease,
+                };
+                Ok(Version {
+                    revision,
+                    change: row.position.change(),
+                    is_deletion,
+                    kv,
+                })
+            },
+        )
     }
 }

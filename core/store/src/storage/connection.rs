@@ -1,6 +1,7 @@
 //! An open connection to a database, and what all connections to it know together.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use rusqlite::Connection;
 
@@ -45,7 +46,7 @@ pub struct DatabaseConnection {
     // Declared first, so that it is closed before its VFS is freed and it is no longer counted.
     connection: Connection,
     _vfs: Option<ChecksumVfs>,
-    registration: Registration,
+    registration: Arc<Registration>,
 }
 
 impl Deref for DatabaseConnection {
@@ -67,7 +68,7 @@ impl DatabaseConnection {
     pub(super) fn new(
         connection: Connection,
         vfs: Option<ChecksumVfs>,
-        registration: Registration,
+        registration: Arc<Registration>,
     ) -> Self {
         Self {
             connection,
@@ -80,7 +81,7 @@ impl DatabaseConnection {
     pub(super) fn error(&self, error: rusqlite::Error) -> DatabaseError {
         let Registration {
             databases, file, ..
-        } = &self.registration;
+        } = &*self.registration;
         DatabaseError::new(&databases.path(file), error)
     }
 

@@ -304,11 +304,12 @@ impl Databases {
         cache_kib: u32,
     ) -> Result<DatabaseConnection, DatabaseError> {
         let file = self.path(layout.file);
-        let registration = Registration::new(self.clone(), layout);
+        let cache_kib = crate::runtime::limit!("limit/state.cache-kib", cache_kib as usize) as u32;
+        let registration = Arc::new(Registration::new(self.clone(), layout));
         let sql = |error| DatabaseError::new(&file, error);
         let checksums = layout.page_checksums.then(|| {
             let checksums = PageChecksums::new(layout.page_bytes, self.damaged_pages);
-            ChecksumVfs::new(self.vfs.as_deref(), checksums)
+            ChecksumVfs::new(self.vfs.as_deref(), checksums, Arc::clone(&registration))
         });
         let checksums = checksums.transpose().map_err(sql)?;
         let vfs = checksums.as_ref().map(ChecksumVfs::name);

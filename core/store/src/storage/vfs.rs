@@ -1,4 +1,5 @@
-//! A VFS of SQLite that passes the pages of one connection through [`PageChecksums`].
+//! A VFS of SQLite that passes the pages of one connection through [`PageChecksums`], and
+//! forbids writes after a failed fsync.
 //!
 //! It is a copy of another VFS, that of the operating system or of a simulated disk, in which a few
 //! functions are replaced. It decides nothing. The comments below rely on these rules:
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rusqlite::{Connection, ffi};
 
+use super::connection::Registration;
 use super::page_checksums::{DamagedPage, PageChecksums, Place, RESERVED_BYTES};
 
 /// Makes the names of the entries in SQLite's list unique.
@@ -44,6 +46,7 @@ struct Entry {
     table: ffi::sqlite3_vfs,
     other: *mut ffi::sqlite3_vfs,
     checksums: Arc<PageChecksums>,
+    registration: Arc<Registration>,
 }
 
 /// The methods of one open file. SQLite's part has to come first.
@@ -52,6 +55,7 @@ struct Methods {
     table: ffi::sqlite3_io_methods,
     other: ffi::sqlite3_io_methods,
     checksums: Arc<PageChecksums>,
+    registration: Arc<Registration>,
     /// Holds the page that is being written.
     buffer: Vec<u8>,
     /// Whether this is the database file, and not its write-ahead log.
@@ -73,7 +77,11 @@ impl ChecksumVfs {
     ///
     /// # Errors
     /// When there is no VFS of this name.
-    pub(super) fn new(other: Option<&str>, checksums: PageChecksums) -> rusqlite::Result<Self> {
+    pub(super) fn new(
+        other: Option<&str>,
+        checksums: PageChecksums,
+        registration: Arc<Registration>,
+    ) -> rusqlite::Result<Self> {
         let wanted = other.map(CString::new).transpose()?;
         let wanted = wanted.as_ref().map_or(ptr::null(), |name| name.as_ptr());
         // SAFETY: the name is null or NUL-terminated.
@@ -96,6 +104,7 @@ impl ChecksumVfs {
             table,
             other,
             checksums: Arc::new(checksums),
+            registration,
         }));
         let vfs = Self { entry, name };
         // SAFETY: the entry is complete, and lives until `drop` takes it off the list again.
@@ -151,12 +160,12 @@ unsafe extern "C" fn open(
 ) -> c_int {
     // SAFETY: this function stands only in the table of an `Entry`. Rule 3 holds for `other`, and
     // `file` has the size that it asks for.
-    let (checksums, code) = unsafe {
+    let (checksums, registration, code) = unsafe {
         let entry = vfs.cast::<Entry>();
         let other = (*entry).other;
         let open = (*other).xOpen.expect("every VFS opens files");
         let code = open(other, name, file, flags, flags_out);
-        (&(*entry).checksums, code)
+        (&(*entry).checksums, &(*entry).registration, code)
     };
     let has_pages = flags & (ffi::SQLITE_OPEN_MAIN_DB | ffi::SQLITE_OPEN_WAL) != 0;
     if code != ffi::SQLITE_OK || !has_pages {
@@ -171,12 +180,14 @@ unsafe extern "C" fn open(
             xClose: Some(close),
             xRead: Some(read),
             xWrite: Some(write),
+            xSync: Some(sync),
             xFileControl: Some(file_control),
             xDeviceCharacteristics: Some(device_characteristics),
             ..other
         },
         other,
         checksums: Arc::clone(checksums),
+        registration: Arc::clone(registration),
         buffer: Vec::new(),
         is_database: flags & ffi::SQLITE_OPEN_MAIN_DB != 0,
     });
@@ -191,6 +202,19 @@ unsafe extern "C" fn open(
 unsafe fn methods<'a>(file: *mut ffi::sqlite3_file) -> &'a mut Methods {
     // SAFETY: `open` stored a pointer from `Box::into_raw` there.
     unsafe { &mut *(*file).pMethods.cast::<Methods>().cast_mut() }
+}
+
+/// Any statement may sync: SQLite does so when a commit or a full cache begins the write-ahead log
+/// anew. So this is the one place that sees every failure.
+unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
+    // SAFETY: rule 1.
+    let code = unsafe { methods(file).other.xSync.expect("every file syncs")(file, flags) };
+    if code != ffi::SQLITE_OK {
+        // SAFETY: rule 1.
+        let registration = &unsafe { methods(file) }.registration;
+        registration.forbid_writes(&"an fsync has failed");
+    }
+    code
 }
 
 unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {

@@ -124,7 +124,7 @@ impl Limits {
     /// Lowers each limit in half of all runs.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
-        let choices: [(&str, &[usize]); 10] = [
+        let choices: [(&str, &[usize]); 17] = [
             ("limit/batch.entries", &[2, 5]),
             ("limit/batch.held-bytes", &[1, 4 << 10]),
             ("limit/page.keys", &[1, 2, 5]),
@@ -137,6 +137,13 @@ impl Limits {
             // All keys fit with large values, so a compaction always gets below it.
             (Self::QUOTA_BYTES, &[600 << 10]),
             (Self::RETENTION, &[80]),
+            ("limit/snapshot.bytes", &[3_000, 20_000]),
+            ("limit/sql.piece-pages", &[2, 7]),
+            ("limit/state.cache-kib", &[64]),
+            ("limit/state.checkpoint-bytes", &[4_000, 40_000]),
+            ("limit/log.tail-bytes", &[1, 3_000]),
+            ("limit/log.read-bytes", &[8_000]),
+            ("limit/log.most-blocks", &[32]),
         ];
         let mut random = Random::new(seed);
         let drawn = choices.into_iter().filter_map(|(name, values)| {
