@@ -265,7 +265,7 @@ impl ClientCertVerifier for ApiClientVerifier {
 /// The server shows no certificate of a pinned key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the server belongs to another cluster, or there is a man in the middle: it shows no certificate of the CA that the join line names"
+    "the server belongs to another cluster, or there is a man in the middle: it shows no certificate of the CA that the join line names. A line from before `rotate-ca` fails in this way too: make a new one with `add-node`"
 )]
 pub struct PinNotShown;
 

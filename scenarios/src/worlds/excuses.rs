@@ -1,4 +1,4 @@
-//! Follows the path of each node's calls through the chronicle of a simulated cluster.
+//! Follows the path of each node's calls through the timeline of a simulated cluster.
 //!
 //! The path leads from the client to its node, from a spare to its target, then to the leader and
 //! to a quorum. A machine or link counts as broken until it has had the time to recover that the
@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use quorate_jepsen_style::check::etcd::{Cause, Excuses, Time};
-use quorate_sim::cluster::{Chronicle, Look, Trouble};
+use quorate_sim::cluster::{Impairment, Sample, Timeline};
 use quorate_sim::host::HostId;
 use quorate_sim::options::Options;
 use quorate_sim::progress::{Hosts, LATENCIES};
@@ -20,18 +20,23 @@ const POINT_LASTS: Duration = Duration::from_secs(2);
 const DISTANT: Duration = Duration::from_millis(120);
 
 /// The excuses of a run whose rule of progress has this bound.
-pub(crate) fn excuses(chronicle: &Chronicle, options: &Options, bound: Duration) -> Excuses {
+pub(crate) fn excuses(timeline: &Timeline, options: &Options, bound: Duration) -> Excuses {
     let recovery = bound.max(options.latency() * LATENCIES);
     let machines = Hosts::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
-    let troubles = Vec::from_iter(chronicle.troubles().map(
-        |(trouble, from, until)| match trouble {
-            Trouble::Point | Trouble::Proposal => (trouble, from, until + POINT_LASTS),
-            _ => (trouble, from, until + recovery),
-        },
-    ));
-    let mut excuses = along_paths(&chronicle.looks, &troubles, &machines, recovery);
-    if let Some(last) = chronicle
-        .looks
+    let impairments =
+        Vec::from_iter(
+            timeline
+                .impairments()
+                .map(|(impairment, from, until)| match impairment {
+                    Impairment::Point | Impairment::Proposal => {
+                        (impairment, from, until + POINT_LASTS)
+                    }
+                    _ => (impairment, from, until + recovery),
+                }),
+        );
+    let mut excuses = along_paths(&timeline.samples, &impairments, &machines, recovery);
+    if let Some(last) = timeline
+        .samples
         .last()
         .filter(|_| options.latency() > DISTANT)
     {
@@ -41,19 +46,19 @@ pub(crate) fn excuses(chronicle: &Chronicle, options: &Options, bound: Duration)
 }
 
 fn along_paths(
-    looks: &[Look],
-    troubles: &[(Trouble, Duration, Duration)],
+    samples: &[Sample],
+    impairments: &[(Impairment, Duration, Duration)],
     machines: &Hosts,
     recovery: Duration,
 ) -> Excuses {
     let mut excuses = Excuses::NONE;
-    for place in 1..looks.len() {
-        let (from, to) = (looks[place - 1].at, looks[place].at);
-        let oldest = looks.partition_point(|look| look.at + recovery < from);
-        let present = troubles.iter().filter(|it| it.1 <= to && from <= it.2);
+    for place in 1..samples.len() {
+        let (from, to) = (samples[place - 1].at, samples[place].at);
+        let oldest = samples.partition_point(|sample| sample.at + recovery < from);
+        let present = impairments.iter().filter(|it| it.1 <= to && from <= it.2);
         let interval = Interval {
-            troubles: present.map(|it| it.0).collect(),
-            recent: &looks[oldest.saturating_sub(1)..=place],
+            impairments: present.map(|it| it.0).collect(),
+            recent: &samples[oldest.saturating_sub(1)..=place],
             machines,
         };
         let span = (from.as_nanos() as Time, to.as_nanos() as Time);
@@ -64,33 +69,37 @@ fn along_paths(
     excuses
 }
 
-/// The time between two looks.
+/// The time between two samples.
 struct Interval<'a> {
-    troubles: Vec<Trouble>,
-    /// These two looks, and those within the time of a recovery before them.
-    recent: &'a [Look],
+    impairments: Vec<Impairment>,
+    /// These two samples, and those within the time of a recovery before them.
+    recent: &'a [Sample],
     machines: &'a Hosts,
 }
 
 impl Interval<'_> {
     fn causes(&self) -> Vec<(Cause, Option<HostId>)> {
-        let general = self.troubles.iter().filter_map(|trouble| match trouble {
-            Trouble::Absent(_) => None,
-            Trouble::Host(_) | Trouble::Link(..) | Trouble::Any => Some(Cause::Fault),
-            Trouble::Disk => Some(Cause::Disk),
-            Trouble::Clock | Trouble::Drift => Some(Cause::Clock),
-            Trouble::Jump => Some(Cause::Jump),
-            Trouble::Point => Some(Cause::Point),
-            Trouble::Proposal => Some(Cause::Proposal),
-        });
+        let general = self
+            .impairments
+            .iter()
+            .filter_map(|impairment| match impairment {
+                Impairment::Absent(_) => None,
+                Impairment::Host(_) | Impairment::Link(..) | Impairment::Any => Some(Cause::Fault),
+                Impairment::Disk => Some(Cause::Disk),
+                Impairment::Clock | Impairment::Drift => Some(Cause::Clock),
+                Impairment::Jump => Some(Cause::Jump),
+                Impairment::Point => Some(Cause::Point),
+                Impairment::Proposal => Some(Cause::Proposal),
+            });
         let mut causes = Vec::from_iter(general.map(|cause| (cause, None)));
-        let is_stable = |look: &Look| look.leader.is_some() && look.leader == self.recent[0].leader;
+        let is_stable =
+            |sample: &Sample| sample.leader.is_some() && sample.leader == self.recent[0].leader;
         let elects = !causes.is_empty() && !self.recent.iter().all(is_stable);
         for &host in self.machines {
             let targets = self
                 .recent
                 .iter()
-                .filter_map(|look| look.targets.get(&host));
+                .filter_map(|sample| sample.targets.get(&host));
             let servers = Vec::from_iter(targets.copied().chain([Some(host)]));
             let is_reached =
                 |server: &Option<HostId>| server.is_some_and(|it| self.reaches(host, it));
@@ -107,26 +116,26 @@ impl Interval<'_> {
     }
 
     fn is_cut(&self, one: HostId, other: HostId) -> bool {
-        [Trouble::Link(one, other), Trouble::Link(other, one)]
+        [Impairment::Link(one, other), Impairment::Link(other, one)]
             .iter()
-            .any(|it| self.troubles.contains(it))
+            .any(|it| self.impairments.contains(it))
     }
 
     /// Whether two machines and their link are sound.
     fn reaches(&self, one: HostId, other: HostId) -> bool {
-        let is_broken = |trouble: &Trouble| matches!(trouble, Trouble::Host(it) | Trouble::Absent(it) if [one, other].contains(it));
-        !self.troubles.iter().any(is_broken) && !self.is_cut(one, other)
+        let is_broken = |impairment: &Impairment| matches!(impairment, Impairment::Host(it) | Impairment::Absent(it) if [one, other].contains(it));
+        !self.impairments.iter().any(is_broken) && !self.is_cut(one, other)
     }
 
     /// Whether a machine reaches each recent leader, and that leader a quorum.
     fn reaches_quorum(&self, host: HostId) -> bool {
-        self.recent.iter().all(|look| {
-            let Some((leader, _)) = look.leader else {
+        self.recent.iter().all(|sample| {
+            let Some((leader, _)) = sample.leader else {
                 return true;
             };
             let mut heard = self.machines.clone();
             heard.retain(|other| self.reaches(leader, *other));
-            heard.contains(&host) && look.voters.iter().all(|set| set.have_majority_in(&heard))
+            heard.contains(&host) && sample.voters.iter().all(|set| set.have_majority_in(&heard))
         })
     }
 }
@@ -138,11 +147,11 @@ mod tests {
 
     use super::*;
 
-    /// The nodes with an excuse at `second`, if troubles last from second 10 to 15. n1 leads three
+    /// The nodes with an excuse at `second`, if impairments last from second 10 to 15. n1 leads three
     /// voters, from second 12 on in `term`. The spare n4 forwards to n2.
-    fn excused(troubles: &[Trouble], term: u64, second: u64) -> Vec<u16> {
+    fn excused(impairments: &[Impairment], term: u64, second: u64) -> Vec<u16> {
         let (n, secs) = (HostId::new, Duration::from_secs);
-        let looks = Vec::from_iter((0..30).map(|at| Look {
+        let samples = Vec::from_iter((0..30).map(|at| Sample {
             at: secs(at),
             leader: Some((n(1), if at < 12 { 1 } else { term })),
             voters: vec![Voters {
@@ -151,31 +160,32 @@ mod tests {
             }],
             targets: [(n(4), Some(n(2)))].into(),
         }));
-        let troubles = Vec::from_iter(troubles.iter().map(|it| (*it, secs(10), secs(15))));
-        let excuses = along_paths(&looks, &troubles, &(1..=4).map(n).collect(), secs(5));
+        let impairments = Vec::from_iter(impairments.iter().map(|it| (*it, secs(10), secs(15))));
+        let excuses = along_paths(&samples, &impairments, &(1..=4).map(n).collect(), secs(5));
         let span = (second * SECOND, second * SECOND);
         Vec::from_iter((1..=4).filter(|it| excuses.cover_path(&format!("n{it}"), span)))
     }
 
     #[test]
-    fn trouble_excuses_only_the_nodes_on_whose_path_it_is() {
-        let host = |number| Trouble::Host(HostId::new(number));
-        let link = |one, other| Trouble::Link(HostId::new(one), HostId::new(other));
-        let table: [(&[Trouble], u64, &[u16]); 9] = [
+    fn impairment_excuses_only_the_nodes_on_whose_path_it_is() {
+        let host = |number| Impairment::Host(HostId::new(number));
+        let link = |one, other| Impairment::Link(HostId::new(one), HostId::new(other));
+        let table: [(&[Impairment], u64, &[u16]); 9] = [
             (&[host(3)], 1, &[3]),
             (&[host(2)], 1, &[2, 4]),
             (&[host(1)], 1, &[1, 2, 3, 4]),
             (&[link(2, 3)], 1, &[]),
             (&[link(2, 1)], 1, &[2, 4]),
             (&[link(2, 1), host(3)], 1, &[1, 2, 3, 4]),
-            (&[Trouble::Point], 1, &[]),
-            (&[Trouble::Point], 2, &[1, 2, 3, 4]),
+            (&[Impairment::Point], 1, &[]),
+            (&[Impairment::Point], 2, &[1, 2, 3, 4]),
             (&[], 2, &[]),
         ];
-        for (troubles, term, expected) in table {
-            assert_eq!(excused(troubles, term, 13), expected, "{troubles:?}");
+        for (impairments, term, expected) in table {
+            assert_eq!(excused(impairments, term, 13), expected, "{impairments:?}");
             assert!(
-                excused(troubles, term, 8).is_empty() && excused(troubles, term, 17).is_empty()
+                excused(impairments, term, 8).is_empty()
+                    && excused(impairments, term, 17).is_empty()
             );
         }
     }

@@ -102,6 +102,22 @@ impl<E: Engine> Cluster<'_, E> {
         Visit::new(machine, until, Arc::clone(&self.intruders.over))
     }
 
+    /// After the heal, asks again for the removal of liars that are still members. They are dead
+    /// machines, for which a rotation or a change of roles would wait.
+    pub(super) fn remove_liars(&mut self) {
+        let Some((host, view)) = self.informed(None).filter(|_| self.unhealthy.is_some()) else {
+            return;
+        };
+        let mut liars = view
+            .members
+            .values()
+            .filter(|row| row.name.starts_with("liar") && !row.leaving);
+        if let Some((id, node)) = liars.next().map(|row| row.id).zip(self.inner(host)) {
+            let removal = async move { runtime::timeout(TIMEOUT, remove(&node, id)).await.is_ok() };
+            let _not_awaited = self.world.spawn(host, removal);
+        }
+    }
+
     /// A node that is up and has a log, with its view of the members.
     fn informed(&self, except: Option<HostId>) -> Option<(HostId, Arc<MemberView>)> {
         let mut hosts = self.nodes.iter().filter(|host| Some(**host) != except);

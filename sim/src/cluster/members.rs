@@ -28,6 +28,8 @@ const REPEAT_AFTER: Duration = Duration::from_secs(20);
 const UNHEALTHY_FOR: Duration = Duration::from_secs(10);
 /// Part of the response to a machine whose join line has been used.
 const USED_UP: &str = "used up";
+/// Part of the error of a machine whose join line is older than the cluster's CA.
+const OUTDATED: &str = "make a new one";
 /// Part of the response to a machine whose name belongs to a member. The machine has been admitted
 /// before, and has lost its identity with its disk.
 const TAKEN: &str = "is taken";
@@ -217,6 +219,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     pub(super) fn changes_done(&mut self) -> Result<(), NotYet> {
         self.replace_unhealthy();
+        self.remove_liars();
         self.drive_changes();
         let Some(request) = self.changes.first() else {
             return self.rotation_done();
@@ -423,13 +426,16 @@ impl<E: Engine> Cluster<'_, E> {
         // needs another line.
         let refusal = self.refusal(host).unwrap_or_default();
         let refused = |with| refusal.contains(with);
-        if refused(TAKEN) || refused(USED_UP) {
+        if refused(TAKEN) || refused(USED_UP) || refused(OUTDATED) {
             // The operator acts on a refusal once. Otherwise each new line would be taken away
             // again, before the machine has tried it.
             let waiting = NodeState::Starting(STARTING.to_owned());
             self.registry.lock().insert(host, waiting);
         }
         let namesake = refused(TAKEN).then(|| host.to_string());
+        if refused(OUTDATED) {
+            operator.lock().own.remove(&host);
+        }
         if refused(USED_UP) {
             operator.lock().own.remove(&host);
             if operator.lock().rivals.remove(&host) {

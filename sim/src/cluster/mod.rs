@@ -15,10 +15,9 @@
 //! programs of `fake`, which keep their `fake_files`, and `kubernetes` checks the result.
 //! `ageing` lets a year pass. `upgrade` makes a node count as an older one.
 //! `sql` has the SQL port and the operator's commands. `dialer` connects clients, also over TLS.
-//! `chronicle` notes what has disturbed the cluster.
+//! `timeline` notes what has disturbed the cluster.
 
 mod ageing;
-mod chronicle;
 mod dialer;
 mod difference;
 mod disaster;
@@ -38,6 +37,7 @@ mod rotation;
 mod service;
 mod sql;
 mod supervised;
+mod timeline;
 mod upgrade;
 mod view;
 mod void_lines;
@@ -48,13 +48,13 @@ use std::time::Duration;
 
 use quorate::raft::timing::config::Timing;
 
-pub use self::chronicle::{Chronicle, Look, Trouble};
 pub use self::dialer::{Dialer, NOBODY};
 pub use self::disaster::Disaster;
 pub use self::handles::{Cut, NodeHandle};
 pub(crate) use self::requests::channel_to;
 pub use self::requests::{Failure, client_address, client_channel};
 pub use self::sql::{Errand, SqlPort};
+pub use self::timeline::{Impairment, Sample, Timeline};
 
 use self::intruding::Intruders;
 use self::isolation::Isolation;
@@ -106,7 +106,7 @@ pub struct Cluster<'world, E: Engine> {
     probing: Option<Probing>,
     isolation: Isolation,
     sql: sql::Duties,
-    chronicle: Chronicle,
+    timeline: Timeline,
     /// How a client without a user connects.
     dialer: Dialer,
 }
@@ -211,7 +211,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             probing: None,
             isolation: Isolation::default(),
             sql: sql::Duties::default(),
-            chronicle: Chronicle::default(),
+            timeline: Timeline::default(),
             dialer: Dialer::default(),
         }
     }
@@ -243,7 +243,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             self.drive_changes();
             self.world.advance(self.timing.heartbeat());
         }
-        self.look();
+        self.sample();
         self.dialer = self.dialer_of(NOBODY).map_err(NotYet::WriteFails)?;
         Ok(())
     }
@@ -388,7 +388,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     pub fn heal(&mut self) {
         let _ = self.world.heal();
         self.outages.clear();
-        self.chronicle.heal(self.world.now());
+        self.timeline.heal(self.world.now());
         self.intruders.end();
         let fakes = Arc::clone(&self.operator.lock().fakes);
         fakes.lock().is_healed = true;

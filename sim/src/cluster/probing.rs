@@ -19,6 +19,7 @@ use super::{Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::Fault;
 use crate::host::HostId;
+use crate::options::Tls;
 use crate::progress::{Conditions, Hosts, Progress, Stall, Voters};
 use crate::world::{Pending, SimulatedTime, World};
 
@@ -141,7 +142,7 @@ impl<E: Engine> Cluster<'_, E> {
         };
         self.outages.retain(|(until, _)| now <= *until);
         self.outages.push((until, outage));
-        self.chronicle.note(fault, &self.world.hosts(), now, until);
+        self.timeline.note(fault, &self.world.hosts(), now, until);
         self.isolation.note(fault, now + lasts);
         // The fault may be over before the next regular look.
         self.probe();
@@ -149,7 +150,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Collects finished probes, applies the rule, and starts the probes that are due.
     pub(super) fn probe(&mut self) {
-        self.look();
+        self.sample();
         let Some(mut probing) = self.probing.take_if(|probing| probing.stall.is_none()) else {
             return;
         };
@@ -172,7 +173,7 @@ impl<E: Engine> Cluster<'_, E> {
             Ok(due) => {
                 let bound = probing.progress.bound();
                 for host in due {
-                    let node = self.inner(host).as_ref().map(Arc::downgrade);
+                    let node = self.operator.lock().serving.get(&host).cloned();
                     let (node, sql) = (
                         node.unwrap_or_default(),
                         self.sql.probe(&self.dialer, host, bound),
@@ -181,8 +182,10 @@ impl<E: Engine> Cluster<'_, E> {
                     let keys = repeat(move || {
                         write_and_read(dialer.client(host, bound), Weak::clone(&node))
                     });
-                    // A worker may not use SQL.
+                    // A worker may not use SQL, and has no certificate for clients.
                     let is_worker = self.is_worker(host);
+                    let is_closed = is_worker && self.options.tls != Tls::Off;
+                    let keys = async move { is_closed || keys.await };
                     let sql = async move { is_worker || repeat(sql).await };
                     let both = async { join(keys, sql).await == (true, true) };
                     let result = self.world.spawn(host, both);

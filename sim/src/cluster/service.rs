@@ -67,6 +67,8 @@ pub(super) struct Operator {
     pub(super) fakes: Arc<Mutex<Fakes>>,
     /// The machine that joins as a worker. With Kubernetes it is the first one in reserve.
     pub(super) worker: Option<HostId>,
+    /// The newest node of each machine. It serves on while its programs of Kubernetes stop.
+    pub(super) serving: BTreeMap<HostId, Weak<NodeHandle>>,
     /// How to tell a node that is up to stop.
     stops: BTreeMap<HostId, Arc<Notify>>,
 }
@@ -142,6 +144,10 @@ pub(super) async fn run_service(
                 registry
                     .lock()
                     .insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
+                operator
+                    .lock()
+                    .serving
+                    .insert(host, Arc::downgrade(&node.handle()));
                 let mut supervised = settings
                     .kubernetes
                     .then(|| Supervised::start(node.handle(), host, &operator));

@@ -8,7 +8,7 @@ use quorate::raft::replica::Replica;
 use quorate::runtime::WallTime;
 
 use super::service::{NodeState, STARTING};
-use super::{Cluster, FIRST, Trouble};
+use super::{Cluster, FIRST, Impairment};
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::invariants::{Finding, Violation};
@@ -251,8 +251,9 @@ impl<E: Engine> Cluster<'_, E> {
     pub fn findings(&self) -> (Vec<Finding>, Vec<(HostId, String)>) {
         // A leader counts the time of leases on its own clock, and the invariant allows one
         // percent. What a fast clock has taken from a lease shows when that lease ends.
-        let fast = self.chronicle.troubles().filter(|(trouble, ..)| {
-            *trouble == Trouble::Jump || *trouble == Trouble::Drift && self.options.drift() > 3_000
+        let fast = self.timeline.impairments().filter(|(impairment, ..)| {
+            *impairment == Impairment::Jump
+                || *impairment == Impairment::Drift && self.options.drift() > 3_000
         });
         let fast_since = fast.map(|(_, from, _)| from).min().unwrap_or(Duration::MAX);
         let mut findings = self.world.observer().findings();

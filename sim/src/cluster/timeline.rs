@@ -1,7 +1,7 @@
 //! What has really disturbed a cluster and when, and the paths that its requests took meanwhile.
 //!
 //! A fault is noted when it is installed. Lost power, fault points, roles and leaders are noted at
-//! each look, twice a second while progress is demanded. A node that fails by itself is not noted.
+//! each sample, twice a second while progress is demanded. A node that fails by itself is not noted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const HANDS_OVER: Duration = Duration::from_secs(2);
 
 /// Something that disturbs a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
+pub enum Impairment {
     /// The machine is no member.
     Absent(HostId),
     /// The machine is down or impaired, or its member changes its role.
@@ -47,7 +47,7 @@ pub enum Trouble {
 
 /// The paths of requests at one moment.
 #[derive(Debug, Clone, Default)]
-pub struct Look {
+pub struct Sample {
     /// The moment.
     pub at: Duration,
     /// The leader and its term.
@@ -58,25 +58,25 @@ pub struct Look {
     pub targets: BTreeMap<HostId, Option<HostId>>,
 }
 
-/// The troubles and the looks of a cluster since it has formed.
+/// The impairments and the samples of a cluster since it has formed.
 #[derive(Debug, Clone, Default)]
-pub struct Chronicle {
-    /// The looks, the oldest first.
-    pub looks: Vec<Look>,
-    /// Each trouble with its beginning, its end, and how long its effects stay on the way.
-    troubles: Vec<(Trouble, Duration, Duration, Duration)>,
-    /// The counts and roles at the last look.
+pub struct Timeline {
+    /// The samples, the oldest first.
+    pub samples: Vec<Sample>,
+    /// Each impairment with its beginning, its end, and how long its effects stay on the way.
+    impairments: Vec<(Impairment, Duration, Duration, Duration)>,
+    /// The counts and roles at the last sample.
     starts: BTreeMap<HostId, u64>,
     points: BTreeMap<(HostId, &'static str), u64>,
     roles: BTreeMap<HostId, (Option<i32>, bool)>,
 }
 
-impl Chronicle {
-    /// Each trouble with its beginning and its end.
-    pub fn troubles(&self) -> impl Iterator<Item = (Trouble, Duration, Duration)> {
-        self.troubles
+impl Timeline {
+    /// Each impairment with its beginning and its end.
+    pub fn impairments(&self) -> impl Iterator<Item = (Impairment, Duration, Duration)> {
+        self.impairments
             .iter()
-            .map(|&(trouble, from, until, tail)| (trouble, from, until + tail))
+            .map(|&(impairment, from, until, tail)| (impairment, from, until + tail))
     }
 
     /// Notes a fault that was installed among these machines.
@@ -93,25 +93,25 @@ impl Chronicle {
         } else {
             machines
         };
-        let mut troubles = vec![Trouble::Any];
-        troubles.extend(hosts.iter().copied().map(Trouble::Host));
-        troubles.extend(outage.links.iter().map(|it| Trouble::Link(it.0, it.1)));
+        let mut impairments = vec![Impairment::Any];
+        impairments.extend(hosts.iter().copied().map(Impairment::Host));
+        impairments.extend(outage.links.iter().map(|it| Impairment::Link(it.0, it.1)));
         match fault {
             Fault::Clock(ClockFault::Jump(host, _)) => {
-                troubles.extend([Trouble::Clock, Trouble::Jump, Trouble::Host(*host)]);
+                impairments.extend([Impairment::Clock, Impairment::Jump, Impairment::Host(*host)]);
                 until = from;
             }
-            Fault::Clock(ClockFault::Drift(..)) => troubles.push(Trouble::Drift),
-            Fault::Clock(_) => troubles.push(Trouble::Clock),
+            Fault::Clock(ClockFault::Drift(..)) => impairments.push(Impairment::Drift),
+            Fault::Clock(_) => impairments.push(Impairment::Clock),
             Fault::Disk(DiskImpairment::Full(..)) | Fault::Damage(_) => {
-                troubles.push(Trouble::Disk);
+                impairments.push(Impairment::Disk);
             }
-            // The looks show how long these last.
+            // The samples show how long these last.
             Fault::Member(_) => until = from,
             _ => {}
         }
-        self.troubles.extend(
-            troubles
+        self.impairments.extend(
+            impairments
                 .into_iter()
                 .map(|it| (it, from, until, tail(fault))),
         );
@@ -119,15 +119,17 @@ impl Chronicle {
 
     /// Ends every fault.
     pub(super) fn heal(&mut self, now: Duration) {
-        for (_, _, until, _) in &mut self.troubles {
+        for (_, _, until, _) in &mut self.impairments {
             *until = now.min(*until);
         }
     }
 
-    fn add(&mut self, trouble: Trouble, from: Duration, now: Duration) {
-        match self.troubles.iter_mut().rfind(|it| it.0 == trouble) {
+    fn add(&mut self, impairment: Impairment, from: Duration, now: Duration) {
+        match self.impairments.iter_mut().rfind(|it| it.0 == impairment) {
             Some((_, _, until, Duration::ZERO)) if *until == from => *until = now,
-            _ => self.troubles.push((trouble, from, now, Duration::ZERO)),
+            _ => self
+                .impairments
+                .push((impairment, from, now, Duration::ZERO)),
         }
     }
 }
@@ -159,40 +161,40 @@ fn tail(fault: &Fault) -> Duration {
 impl<E: Engine> Cluster<'_, E> {
     /// All that has disturbed the cluster so far. Of the faults of links, disks and clocks it has
     /// only those that went through [`inject`](Self::inject).
-    pub fn chronicle(&mut self) -> &Chronicle {
-        self.look();
-        &self.chronicle
+    pub fn timeline(&mut self) -> &Timeline {
+        self.sample();
+        &self.timeline
     }
 
-    /// Notes what has happened since the last look.
-    pub(super) fn look(&mut self) {
-        let (now, mut chronicle) = (self.world.now(), std::mem::take(&mut self.chronicle));
-        let before = chronicle.looks.last().map_or(now, |look| look.at);
+    /// Notes what has happened since the last sample.
+    pub(super) fn sample(&mut self) {
+        let (now, mut timeline) = (self.world.now(), std::mem::take(&mut self.timeline));
+        let before = timeline.samples.last().map_or(now, |sample| sample.at);
         let mut targets = BTreeMap::new();
         for host in (1..=self.options.nodes + self.options.reserve).map(HostId::new) {
             let starts = self.operator.lock().starts.get(&host).copied().unwrap_or(0);
-            let has_started = chronicle
+            let has_started = timeline
                 .starts
                 .insert(host, starts)
                 .is_some_and(|it| it != starts);
             if !self.nodes.contains(&host) {
-                chronicle.add(Trouble::Absent(host), before, now);
+                timeline.add(Impairment::Absent(host), before, now);
             } else if has_started
                 || !self.world.is_running(host)
                 || self.world.suspect().contains(&host)
                 || self.changes.iter().any(|change| change.host == host)
             {
-                chronicle.add(Trouble::Host(host), before, now);
+                timeline.add(Impairment::Host(host), before, now);
             }
             let fired = self.world.machine(host).points().fired();
             for (point, times) in fired {
-                if chronicle.points.insert((host, point), times) != Some(times) {
-                    let trouble = if PROPOSALS.contains(&point) {
-                        Trouble::Proposal
+                if timeline.points.insert((host, point), times) != Some(times) {
+                    let impairment = if PROPOSALS.contains(&point) {
+                        Impairment::Proposal
                     } else {
-                        Trouble::Point
+                        Impairment::Point
                     };
-                    chronicle.add(trouble, before, now);
+                    timeline.add(impairment, before, now);
                 }
             }
             let Some(node) = self.inner(host) else {
@@ -200,12 +202,16 @@ impl<E: Engine> Cluster<'_, E> {
             };
             let (view, id) = (node.view().get(), node.identity().node);
             let role = (view.members.get(&id).map(|row| row.role), node.holds_log());
-            if chronicle
+            if timeline
                 .roles
                 .insert(host, role)
                 .is_some_and(|it| it != role)
             {
-                chronicle.add(Trouble::Host(host), before.saturating_sub(HANDS_OVER), now);
+                timeline.add(
+                    Impairment::Host(host),
+                    before.saturating_sub(HANDS_OVER),
+                    now,
+                );
             }
             if !node.holds_log() {
                 let first = view.holders(id).first().map(|it| it.0);
@@ -219,16 +225,16 @@ impl<E: Engine> Cluster<'_, E> {
             }
         }
         if self.rotation.is_some() {
-            chronicle.add(Trouble::Any, before, now);
+            timeline.add(Impairment::Any, before, now);
         }
         let with_term = |host| Some((host, self.replica(host)?.metrics()?.current_term));
         let leader = self.leader().map(HostId::new).and_then(with_term);
-        chronicle.looks.push(Look {
+        timeline.samples.push(Sample {
             at: now,
             leader,
             voters: self.voter_sets(),
             targets,
         });
-        self.chronicle = chronicle;
+        self.timeline = timeline;
     }
 }
