@@ -8,7 +8,7 @@
 //! few runs have reached and few branches have tried, and what is cheap. Without the first draw, a
 //! frequent step would get most branches, because it has most pairs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_reports::soak::{Corpus, CorpusEntry, RunId};
@@ -44,7 +44,8 @@ pub struct Search<'a> {
     fresh: u64,
     rng: SmallRng,
     corpus: Corpus,
-    /// The runs of another build's corpus that were not made again yet, the rarest last.
+    /// The runs of another build's corpus that were not made again yet. The last one has reached
+    /// most that is rare, for its cost.
     inherited: Vec<Turn>,
 }
 
@@ -71,11 +72,14 @@ impl<'a> Search<'a> {
         if is_same_build {
             return self.corpus.clone_from(corpus);
         }
-        let (mut entries, mut seen) = (Vec::from_iter(corpus.values()), BTreeSet::new());
-        entries.sort_by_key(|entry| entry.runs);
-        entries.retain(|entry| seen.insert(&entry.run));
-        let runs = entries.iter().rev();
-        self.inherited = runs.filter_map(|it| self.turn(&it.run, true)).collect();
+        let mut worth = BTreeMap::<_, f64>::new();
+        for entry in corpus.values() {
+            *worth.entry(&entry.run).or_default() +=
+                1.0 / (1.0 + f64::from(entry.runs)).sqrt() / (1.0 + entry.cost as f64);
+        }
+        let mut runs = Vec::from_iter(worth);
+        runs.sort_by(|one, other| one.1.total_cmp(&other.1));
+        self.inherited = runs.iter().filter_map(|it| self.turn(it.0, true)).collect();
     }
 
     /// The corpus so far.
@@ -231,9 +235,10 @@ impl Iterator for Search<'_> {
         if !is_behind || self.rng.random_ratio(1, 10) {
             return self.schedule.next();
         }
-        let inherited = self.inherited.pop_if(|_| self.rng.random_bool(0.5));
-        inherited
-            .or_else(|| self.branch())
+        let may_branch = self.inherited.is_empty() || self.rng.random();
+        let branch = may_branch.then(|| self.branch()).flatten();
+        branch
+            .or_else(|| self.inherited.pop())
             .or_else(|| self.schedule.next())
     }
 }

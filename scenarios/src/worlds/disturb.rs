@@ -20,7 +20,9 @@ use crate::scenario::{Branch, Expect, Listed, Setup, Target};
 
 /// How long faults go on at most after a branch at an event. The run is about that event, and the
 /// rest of a long scenario would only cost time.
-pub(crate) const AFTER_BRANCH: Duration = Duration::from_secs(10);
+pub(crate) const AFTER_BRANCH: Duration = Duration::from_secs(8);
+/// How often a branch strikes its event again. A node repeats a step that a fault has cut short.
+const REPEATED_STRIKES: u32 = 3;
 
 /// A cluster to which faults can be done.
 pub trait ClusterUnderTest {
@@ -277,6 +279,13 @@ impl Disturbance<'_> {
             self.strike(fault, Origin::Drawn, Some(source));
         }
         let now = self.now();
+        for later in 1..=REPEATED_STRIKES {
+            let at = now + AFTER_BRANCH * later / (2 * REPEATED_STRIKES);
+            let at = Duration::from_millis(at.as_millis() as u64);
+            if let Some(fault) = event.and_then(|event| aim.at(at, event)) {
+                self.enqueue(fault, Origin::Drawn);
+            }
+        }
         if branch.event.is_some() {
             self.last = now + AFTER_BRANCH;
         }

@@ -54,7 +54,10 @@ impl<'a> Hunt<'a> {
             shard,
             EngineName::ALL.to_vec(),
         );
-        let search = Search::new(scenarios, schedule, args.branches);
+        let mut search = Search::new(scenarios, schedule, args.branches);
+        if let Some(corpus) = &args.corpus {
+            search.inherit(corpus, false);
+        }
         Self {
             bug,
             search,
@@ -89,6 +92,7 @@ impl<'a> Hunt<'a> {
                 match report.verdict {
                     Verdict::Fail => self.state = State::Controlling(turn, report),
                     Verdict::Pass => {}
+                    _ if turn.is_obsolete(&report) => {}
                     Verdict::Unknown | Verdict::NotRun => warn(&report),
                 }
             }

@@ -14,7 +14,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_reports::Exit;
+use quorate_reports::soak::Corpus;
+use quorate_reports::{Exit, files};
 use quorate_scenarios::museum::{ANY_SCENARIO, Bug, Build, NODE_TABLE, Table, checkout, in_source};
 use quorate_scenarios::scenario::parse_duration;
 use quorate_scenarios::soak::search::BRANCH_PERCENT;
@@ -34,6 +35,9 @@ pub(crate) struct Museum {
     /// The share of the work that goes to branches of earlier runs. With 0 all seeds are blind.
     #[arg(long, value_name = "PERCENT", default_value_t = BRANCH_PERCENT, value_parser = clap::value_parser!(u32).range(0..100))]
     branches: u32,
+    /// Begins each search with the corpus in the folder of a soak, as the next night would.
+    #[arg(long, value_name = "FOLDER", value_parser = corpus)]
+    corpus: Option<Corpus>,
     /// Cargo's profile for the copy. With soak the build takes longer, and runs are cheapest.
     #[arg(long, value_parser = ["dev", "release", "soak"], default_value = if cfg!(debug_assertions) { "dev" } else { "release" })]
     profile: String,
@@ -88,6 +92,12 @@ impl Museum {
 #[expect(clippy::disallowed_methods, reason = "a real file, read before a run")]
 fn read(path: &Path) -> Result<Table, String> {
     Table::parse(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+}
+
+fn corpus(folder: &str) -> Result<Corpus, String> {
+    let soaks = files::soaks(Path::new(folder))?;
+    let newest = soaks.into_iter().rfind(|soak| !soak.corpus.is_empty());
+    Ok(newest.ok_or("no soak there has a corpus")?.corpus)
 }
 
 /// The named bugs, or all. A wrong scenario is refused here, before the build takes its minutes.
