@@ -36,6 +36,7 @@ pub const EVENTS: &[(&str, Source, Frequency, &str)] = &[
     ("buggify/certificate.signed", Point, Step, "A node has a new certificate, and has not stored it"),
     ("buggify/join.admitted", Point, Step, "The leader has committed a joiner's admission"),
     ("buggify/join.judged", Point, Step, "The leader has checked a joiner's token"),
+    ("buggify/kubernetes.not-written", Failure, Routine, "The supervisor writes a file"),
     ("buggify/kubernetes.writing", Point, Step, "The supervisor is about to write a file"),
     ("buggify/leadership.hand-over", Point, Step, "A leader is about to transfer its leadership"),
     ("buggify/leadership.heir-chosen", Point, Step, "A leader has chosen its successor"),

@@ -183,6 +183,9 @@ impl Context {
             return Ok(());
         }
         runtime::fault_point!("buggify/kubernetes.writing");
+        if runtime::fails!("buggify/kubernetes.not-written") {
+            return Err(NeedsOperator(format!("cannot write {name}")));
+        }
         let (disk, path) = (runtime::disk(), self.local.directory.join(name));
         let written = runtime::blocking(move || -> io::Result<()> {
             if let Some(parent) = path.parent() {

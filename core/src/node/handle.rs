@@ -237,6 +237,14 @@ impl NodeHandle {
         Box::pin(self.client_certificates.issue(request))
     }
 
+    /// Revokes the certificate of a client by its serial number, or all with that name.
+    ///
+    /// # Errors
+    /// When there is none, or the cluster does not respond.
+    pub fn revoke_client_certificate(&self, typed: String) -> BoxFuture<'_, Result<Done, Status>> {
+        Box::pin(self.client_certificates.revoke(typed))
+    }
+
     /// Serves a request for an SQL database. The caller may name any database without its token.
     pub fn sql(&self, request: SqlRequest) -> BoxFuture<'_, SqlReply> {
         Box::pin(self.sql.route(request))

@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    /// The nodes with an excuse at `second`, if impairments last from second 10 to 15. n1 leads three
-    /// voters, from second 12 on in `term`. The spare n4 forwards to n2.
+    /// The nodes with an excuse at `second`, if impairments last from second 10 to 15. n1 leads
+    /// three voters, from second 12 on in `term`. The spare n4 forwards to n2.
     fn excused(impairments: &[Impairment], term: u64, second: u64) -> Vec<u16> {
         let (n, secs) = (HostId::new, Duration::from_secs);
         let samples = Vec::from_iter((0..30).map(|at| Sample {

@@ -127,6 +127,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
         .and_then(|()| cluster.converge(left + programs))
         .and_then(|()| cluster.reports_truly())
         .and_then(|()| cluster.refuses_void_line())
+        .and_then(|()| cluster.refuses_void_certificate(time.progress * 2))
         .and_then(|()| cluster.age(time.converge));
 
     let stuck = converged.err().map(|why| format!("after the heal: {why}"));

@@ -2,7 +2,8 @@
 //!
 //! A run draws once which points strike at all, and how often. The draw is the same on all
 //! machines. If every point struck rarely in each run, hardly any run would see one point strike
-//! often.
+//! often. The first passes of a point are struck more often than later ones, because a run passes
+//! a rare step only a few times.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -71,6 +72,8 @@ pub struct Points {
     struck: Vec<Strike>,
     /// For each point the millisecond of its last pass, and how many passes that millisecond had.
     passes: BTreeMap<&'static str, (Duration, u32)>,
+    /// For each point how often a strike was drawn.
+    draws: BTreeMap<&'static str, u32>,
 }
 
 impl Points {
@@ -86,6 +89,7 @@ impl Points {
             listed: Vec::new(),
             struck: Vec::new(),
             passes: BTreeMap::new(),
+            draws: BTreeMap::new(),
         }
     }
 
@@ -153,7 +157,10 @@ impl Points {
         *passes = (at, skip + 1);
         let effect = self.take_listed(point, at).or_else(|| {
             let rate = rate(self.run?, point);
-            (rate > 0 && self.rng.random_ratio(rate, 1000)).then(|| draw(&mut self.rng))
+            let draws = self.draws.entry(point).or_default();
+            *draws += 1;
+            let chance = rate.max(1000 / (*draws + 2));
+            (rate > 0 && self.rng.random_ratio(chance, 1000)).then(|| draw(&mut self.rng))
         })?;
         *self.fired.entry(point).or_default() += 1;
         let point = event_name(point).to_owned();

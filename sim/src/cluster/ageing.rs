@@ -1,7 +1,8 @@
 //! Lets a cluster at rest outlive its certificates, its streams of SQL and its transaction ids.
 //!
 //! All wall clocks leap together, so the real lives are under test. `void_lines` has the expiry of
-//! join tokens, and the judge of the etcd API that of user tokens and leases.
+//! join tokens, `void_certificates` that of clients, and the judge of the etcd API that of user
+//! tokens and leases.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl<E: Engine> Cluster<'_, E> {
         Ok(())
     }
 
-    fn leap(&mut self, hours: i64) {
+    pub(super) fn leap(&mut self, hours: i64) {
         for host in self.world.hosts() {
             self.world
                 .machine(host)

@@ -75,6 +75,10 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the cluster issues none in time.
     pub fn dialer_of(&mut self, name: &'static str) -> Result<Dialer, String> {
+        self.dialer_for(name, LIFE_MS)
+    }
+
+    pub(super) fn dialer_for(&mut self, name: &'static str, ttl_ms: u64) -> Result<Dialer, String> {
         if self.options.tls == Tls::Off {
             return Ok(Dialer::default());
         }
@@ -84,7 +88,7 @@ impl<E: Engine> Cluster<'_, E> {
             let request = ClientCertificateRequest {
                 name: name.to_owned(),
                 public_key: key.spki().into(),
-                ttl_ms: LIFE_MS,
+                ttl_ms,
             };
             let issued = loop {
                 match node.issue_client_certificate(request.clone()).await {

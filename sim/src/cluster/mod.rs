@@ -11,11 +11,11 @@
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
-//! `void_lines` tries lines that must admit nobody. `supervised` runs the supervisor over the
-//! programs of `fake`, which keep their `fake_files`, and `kubernetes` checks the result.
-//! `ageing` lets a year pass. `upgrade` makes a node count as an older one.
-//! `sql` has the SQL port and the operator's commands. `dialer` connects clients, also over TLS.
-//! `timeline` notes what has disturbed the cluster.
+//! `void_lines` and `void_certificates` try what must admit nobody. `supervised` runs the
+//! supervisor over the programs of `fake`, which keep their `fake_files`, and `kubernetes` checks
+//! the result. `ageing` lets a year pass. `upgrade` makes a node count as an older one. `sql` has
+//! the SQL port and the operator's commands. `dialer` connects clients, also over TLS. `timeline`
+//! notes what has disturbed the cluster.
 
 mod ageing;
 mod dialer;
@@ -40,6 +40,7 @@ mod supervised;
 mod timeline;
 mod upgrade;
 mod view;
+mod void_certificates;
 mod void_lines;
 
 use std::collections::{BTreeMap, BTreeSet};

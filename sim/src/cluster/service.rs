@@ -270,6 +270,10 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         Tls::Server => ("https", secure(Callers::Anyone)),
         Tls::Mutual => ("https", secure(Callers::OfCluster)),
     };
+    let mut api = ApiSettings::default();
+    if let Some(millis) = drawn("limit/watch.progress-millis") {
+        api.progress_interval = Duration::from_millis(millis as u64);
+    }
     NodeConfig {
         data_dir: PathBuf::from("/data"),
         name: host.to_string(),
@@ -292,7 +296,7 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         max_client_connections: 64,
         quota_bytes: drawn("limit/quota.bytes").map(|bytes| bytes as u64),
         retention: drawn("limit/retention.revisions").map(|kept| Retention::Revisions(kept as i64)),
-        api: ApiSettings::default(),
+        api,
         min_free_bytes: 64 * 1024,
         reserve_bytes: 16 * 1024,
         drain: Duration::from_secs(1),

@@ -148,7 +148,7 @@ impl Supervised {
                 let existed = self.fakes.lock().nodes.remove(&self.host.to_string());
                 existed.then_some("kubernetes-node-lost")
             }
-            9 | 10 => {
+            9..13 => {
                 self.fakes.lock().reasons_for_keys += 1;
                 let rotated = self.kubernetes.as_ref()?.rotate_keys().await;
                 rotated.ok().map(|()| "kubernetes-keys-rotated")

@@ -1,7 +1,8 @@
 //! What has really disturbed a cluster and when, and the paths that its requests took meanwhile.
 //!
 //! A fault is noted when it is installed. Lost power, fault points, roles and leaders are noted at
-//! each sample, twice a second while progress is demanded. A node that fails by itself is not noted.
+//! each sample, twice a second while progress is demanded. A node that fails by itself is not
+//! noted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -386,8 +386,13 @@ impl Backend for EtcdBackend {
 
     async fn members(&self) -> Result<Vec<Member>, EtcdError> {
         let members = self.replica.members().await;
-        let members = members.map_err(|_| EtcdError::Stopped)?;
-        // The state was closed meanwhile, or the first command of a new cluster is not applied yet.
+        let mut members = members.map_err(|_| EtcdError::Stopped)?;
+        let view = self.replica.peers().view();
+        // A new cluster serves before its first command has put its only member into the state.
+        if members.is_empty() && view.members.len() == 1 {
+            members.extend(view.members.values().cloned());
+        }
+        // The state was closed meanwhile.
         if members.is_empty() {
             return Err(BarrierError::Behind.into());
         }

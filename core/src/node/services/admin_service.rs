@@ -190,8 +190,7 @@ impl AdminService {
         request: RevokeClientCertificateRequest,
     ) -> Result<Done, Status> {
         self.node
-            .client_certificates
-            .revoke(request.certificate)
+            .revoke_client_certificate(request.certificate)
             .await
     }
 

@@ -143,8 +143,9 @@ impl LogSize {
     /// The last entry that may be purged, if the log exceeds its limit of bytes.
     #[must_use]
     pub fn excess(&self, room: FreeSpace) -> Option<u64> {
+        let usual = crate::runtime::limit!("limit/log.bytes", MOST_BYTES as usize) as u64;
         let (most, kept) = match room {
-            FreeSpace::Enough => (MOST_BYTES, KEPT_BYTES),
+            FreeSpace::Enough => (usual, KEPT_BYTES.min(usual / 2)),
             FreeSpace::Scarce => (MOST_BYTES_WHEN_SCARCE, KEPT_BYTES_WHEN_SCARCE),
         };
         if self.bytes <= most {

@@ -124,7 +124,7 @@ impl Limits {
     /// Lowers each limit in half of all runs.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
-        let choices: [(&str, &[usize]); 17] = [
+        let choices: [(&str, &[usize]); 19] = [
             ("limit/batch.entries", &[2, 5]),
             ("limit/batch.held-bytes", &[1, 4 << 10]),
             ("limit/page.keys", &[1, 2, 5]),
@@ -144,6 +144,8 @@ impl Limits {
             ("limit/log.tail-bytes", &[1, 3_000]),
             ("limit/log.read-bytes", &[8_000]),
             ("limit/log.most-blocks", &[32]),
+            ("limit/log.bytes", &[400 << 10]),
+            ("limit/watch.progress-millis", &[100, 1_000]),
         ];
         let mut random = Random::new(seed);
         let drawn = choices.into_iter().filter_map(|(name, values)| {

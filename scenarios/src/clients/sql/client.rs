@@ -55,8 +55,8 @@ impl Client {
         }
     }
 
-    /// Makes calls until `after_heal` has passed since the heal.
-    pub(super) async fn work(mut self, settings: Sql, after_heal: Duration) {
+    /// Makes calls until `after_heal` has passed since the heal. One in `scripts` is a script.
+    pub(super) async fn work(mut self, settings: Sql, scripts: u64, after_heal: Duration) {
         let mut end = runtime::now() + after_heal;
         loop {
             if !self.recorder.heal.has_happened() {
@@ -75,7 +75,7 @@ impl Client {
             };
             self.recorder.state().draws_left = left;
             let workload = self.random.among(&settings.workloads).copied();
-            Box::pin(self.call(workload.expect("a run with SQL has a workload"))).await;
+            Box::pin(self.call(workload.expect("a run with SQL has a workload"), scripts)).await;
         }
     }
 
@@ -142,7 +142,7 @@ impl Client {
         }
     }
 
-    async fn call(&mut self, workload: SqlWorkload) {
+    async fn call(&mut self, workload: SqlWorkload, scripts: u64) {
         let mut call = self.begin();
         let (number, earlier_id) = (call.number(), self.earlier_id.take());
         if let Some(id) = earlier_id.filter(|_| self.one_in(2)) {
@@ -154,7 +154,7 @@ impl Client {
             self.end(call, committed.map(Value::from), false);
             return;
         }
-        if earlier_id.is_none() && self.one_in(5) {
+        if earlier_id.is_none() && self.one_in(scripts) {
             let requests = script::draw(number, &mut self.random);
             call.takes_turn = true;
             self.run(call, "script", requests).await;

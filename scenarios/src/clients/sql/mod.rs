@@ -80,6 +80,7 @@ impl Clients {
         // A transaction of more than 128 pages costs as much CPU time as a hundred others.
         let has_large = limit(seed).is_none() && random.below(4) == 0;
         let recorder = Arc::new(Recorder::new(settings.operations, has_large, heal));
+        let scripts = [2, 5][random.below(2) as usize];
         let shrinks = random.below(2) == 0;
         let token = cluster
             .probe_sql()
@@ -120,7 +121,9 @@ impl Clients {
             let auditor = client(&ports, 0);
             let clients =
                 Vec::from_iter((0..settings.clients as usize).map(|place| client(&ports, place)));
-            let work = |client: Client| runtime::spawn(client.work(settings.clone(), time.healed));
+            let work = |client: Client| {
+                runtime::spawn(client.work(settings.clone(), scripts, time.healed))
+            };
             let works = Vec::from_iter(clients.into_iter().map(work));
             join_all(works).await;
             if !time.idle.is_zero() {

@@ -33,6 +33,9 @@ const STATEMENTS: [&str; 20] = [
     READ,
 ];
 
+/// The places of the statements that write.
+const WRITES: std::ops::Range<usize> = 9..17;
+
 const READ: &str = "SELECT id, value, typeof(value) FROM scripts WHERE script = # ORDER BY id";
 
 /// Reads what all scripts have left.
@@ -114,9 +117,12 @@ impl Grammar<'_> {
     }
 
     fn text(&mut self) -> String {
-        let text = self
-            .pick(&STATEMENTS)
-            .replace('#', &self.number.to_string());
+        // Every third script commits with each statement, so that faults fall between commits.
+        let choices = match self.number % 3 {
+            0 => &STATEMENTS[WRITES],
+            _ => &STATEMENTS[..],
+        };
+        let text = self.pick(choices).replace('#', &self.number.to_string());
         text.replace('%', self.pick(&["0", "1", "2"]))
     }
 
