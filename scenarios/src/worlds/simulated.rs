@@ -28,7 +28,7 @@ use crate::clients::heal::Heal;
 use crate::clients::sql;
 use crate::scenario::{self, Expect, ListedPoint, Setup};
 use crate::worlds::breach::{breaches, standing};
-use crate::worlds::disturb::disturb;
+use crate::worlds::disturb::{ClusterUnderTest as _, disturb};
 use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
 use crate::worlds::excuses::excuses;
 use crate::worlds::reached::reached;
@@ -89,7 +89,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let history = start_clients(cluster, setup, limits, heal.clone());
     cluster.demand_progress(time.progress);
     let faults = strike(cluster, setup, &heal);
-    if setup.ends_early && crate::worlds::disturb::ClusterUnderTest::is_broken(cluster) {
+    if setup.ends_early && cluster.is_broken() {
         let history = Err("the run has ended at its first violation".to_owned());
         let stall = cluster.stall().cloned();
         return Evidence {
@@ -128,6 +128,15 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
         .and_then(|()| cluster.reports_truly())
         .and_then(|()| cluster.refuses_void_line())
         .and_then(|()| cluster.refuses_void_certificate(time.progress * 2))
+        .and_then(|()| {
+            // Its restarts and snapshots must not pass for those that the scenario needs.
+            let is_free = scenario.needs.is_empty() && cluster.has_struck(&setup.marks());
+            if is_free {
+                cluster.returns_quietly(time.progress * 2)
+            } else {
+                Ok(())
+            }
+        })
         .and_then(|()| cluster.age(time.converge));
 
     let stuck = converged.err().map(|why| format!("after the heal: {why}"));

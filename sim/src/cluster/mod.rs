@@ -11,11 +11,11 @@
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
-//! `void_lines` and `void_certificates` try what must admit nobody. `supervised` runs the
-//! supervisor over the programs of `fake`, which keep their `fake_files`, and `kubernetes` checks
-//! the result. `ageing` lets a year pass. `upgrade` makes a node count as an older one. `sql` has
-//! the SQL port and the operator's commands. `dialer` connects clients, also over TLS. `timeline`
-//! notes what has disturbed the cluster.
+//! `quiet` starts nodes while nobody writes. `void_lines` and `void_certificates` try what must
+//! admit nobody. `supervised` runs the supervisor over the programs of `fake`, which keep their
+//! `fake_files`, and `kubernetes` checks the result. `ageing` lets a year pass. `upgrade` makes a
+//! node count as an older one. `sql` has the SQL port and the operator's commands. `dialer`
+//! connects clients, also over TLS. `timeline` notes what has disturbed the cluster.
 
 mod ageing;
 mod dialer;
@@ -31,6 +31,7 @@ mod members;
 mod memory;
 mod outage;
 mod probing;
+mod quiet;
 mod reporting;
 mod requests;
 mod rotation;

@@ -176,10 +176,12 @@ impl Follower {
 
     fn step(&mut self, process: &mut Process, history: &mut History<'_>) -> Result<(), End> {
         match history.rng.random_range(0..16) {
-            0 | 1 => {
+            0 | 1 | 8 => {
                 history.begin("checkpoint");
                 process.state.commit_held()?;
                 Checkpointer::new(&history.place, &LAYOUT).run()?;
+                // The next write begins the write-ahead log anew, and syncs even if it is lazy.
+                self.step(process, history)?;
             }
             2 => {
                 history.begin("giving back");

@@ -2,7 +2,7 @@
 //!
 //! All replicas run the same rules, so no comparison of replicas shows a wrong rule. The faults
 //! here are those of the log: a command arrives late, or twice. The real planner drives the
-//! rotations.
+//! rotations. A follower gets only snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use prost::bytes::Bytes;
 use quorate::ids::NodeId;
 use quorate::membership::MemberView;
 use quorate::membership::rotation::{RotationStep, plan_rotation};
+use quorate::proto::etcdserverpb as api;
 use quorate::proto::peer::KeyReport;
 use quorate::proto::store::command::Body;
 use quorate::proto::store::key_change::Change;
@@ -48,13 +49,17 @@ struct Tables<'a, 'h> {
 
 /// Runs the history of a seed. The error tells the first broken promise.
 pub(super) fn explore(seed: Seed, counts: &mut Counts) -> Result<(), String> {
+    let mut uncounted = Counts::new();
+    let follower = History::new(seed.labelled("follower"), &mut uncounted);
     let mut history = History::new(seed, counts);
-    run(&mut history).map_err(|(End::Failed(why) | End::Broken(why))| why)?;
+    run(&mut history, &follower).map_err(|(End::Failed(why) | End::Broken(why))| why)?;
     history.count("histories");
     Ok(())
 }
 
-fn run(history: &mut History<'_>) -> Result<(), End> {
+fn run(history: &mut History<'_>, follower: &History<'_>) -> Result<(), End> {
+    let mut follower = State::open(&follower.place, OpenMode::CreateIfMissing)?;
+    history.limit("limit/page.keys", &[1, 256]);
     let first = Member {
         id: LEADER,
         role: Role::Voter.into(),
@@ -80,8 +85,10 @@ fn run(history: &mut History<'_>) -> Result<(), End> {
         at_ms: NOW,
         client_ca: "first".into(),
     }))?;
-    (0..STEPS).try_for_each(|_| {
-        match tables.history.rng.random_range(0..8) {
+    (0..STEPS).try_for_each(|step| {
+        match tables.history.rng.random_range(0..10) {
+            _ if step % 100 == 99 => tables.send(&mut follower),
+            8.. => tables.fill(),
             0..2 => tables.rotate(),
             2 => tables.certify(),
             _ => tables.administer(),
@@ -104,6 +111,58 @@ impl Tables<'_, '_> {
         let response = batch.apply(id, Some(&command(body)), None)?;
         batch.commit(Durability::Lazy)?;
         Ok(!matches!(response, Response::Rejected(_)))
+    }
+
+    /// Replaces an older state by a snapshot. Nothing of the older state may stay.
+    fn send(&self, follower: &mut State) -> Result<(), End> {
+        let mut snapshot = self.state.snapshots().open()?;
+        while let Some(message) = snapshot.next_message()? {
+            follower.stage(&message)?;
+        }
+        follower.install()?;
+        let is_equal = follower.snapshots().digest()? == self.state.snapshots().digest()?;
+        demand!(
+            is_equal,
+            "the snapshot of entry {} leaves another state",
+            self.index
+        );
+        follower
+            .memory_flaw()?
+            .map_or(Ok(()), |flaw| Err(End::Broken(flaw)))
+    }
+
+    /// Adds or removes a row of a table that has no model here, for the snapshots.
+    fn fill(&mut self) -> Result<(), End> {
+        let id = self.history.one_of(&[1, 2, 3]);
+        let name = id.to_string();
+        let body = match self.history.rng.random_range(0..8) {
+            0 => Body::LeaseGrant(rows::LeaseGrant {
+                id,
+                ttl_seconds: 60,
+            }),
+            1 => Body::LeaseRevoke(rows::LeaseRevoke {
+                id,
+                ..Default::default()
+            }),
+            2 => Body::Put(api::PutRequest {
+                key: name.into(),
+                lease: id,
+                ..Default::default()
+            }),
+            3 => Body::UserAdd(rows::UserAdd {
+                name,
+                no_password: true,
+                ..Default::default()
+            }),
+            4 => Body::UserDelete(api::AuthUserDeleteRequest { name }),
+            5 => Body::RoleAdd(api::AuthRoleAddRequest { name }),
+            6 => Body::RoleDelete(api::AuthRoleDeleteRequest { role: name }),
+            _ => Body::UserGrantRole(api::AuthUserGrantRoleRequest {
+                user: name.clone(),
+                role: name,
+            }),
+        };
+        self.apply(body).map(drop)
     }
 
     fn change_keys(&mut self, change: Change) -> Result<bool, End> {

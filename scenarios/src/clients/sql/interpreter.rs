@@ -18,14 +18,16 @@ use super::transaction::SCHEMA;
 
 /// Judges the scripts among `calls`.
 pub(super) fn compare(calls: &[Call]) -> Result<(), Report> {
-    let database = Connection::open_in_memory().map_err(|error| broken(&error))?;
-    let control = |sql| database.execute_batch(sql).map_err(|error| broken(&error));
-    control(SCHEMA)?;
     let last = calls
         .iter()
         .rfind(|it| it.is("script-rows") && it.error.is_none());
     let left = last.map(|it| list(&it.script.results[0]["response"]["result"]["rows"]));
     for call in calls.iter().filter(|it| it.is("script")) {
+        let database = Connection::open_in_memory().map_err(|error| broken(&error))?;
+        let table = SCHEMA.lines().find(|line| line.contains("TABLE scripts"));
+        database
+            .execute_batch(table.unwrap_or_default())
+            .map_err(|error| broken(&error))?;
         let requests = &call.script.requests;
         let mut interpreter = Interpreter {
             database: &database,
@@ -57,10 +59,6 @@ pub(super) fn compare(calls: &[Call]) -> Result<(), Report> {
             let reason = "a script has left rows that its response does not allow".to_owned();
             return Err(differs(call, reason, &own, &allowed.into()));
         }
-        if !database.is_autocommit() {
-            control("ROLLBACK")?;
-        }
-        control("DELETE FROM scripts")?;
     }
     Ok(())
 }
@@ -107,6 +105,15 @@ impl Interpreter<'_> {
         match text(&request["type"]) {
             "execute" => response["result"] = self.execute(&request["stmt"])?,
             "get_autocommit" => response["is_autocommit"] = self.database.is_autocommit().into(),
+            "describe" => {
+                let prepared = self.database.prepare(text(&request["sql"]));
+                let prepared = prepared.map_err(|_| json!({"code": "SQLITE_ERROR"}))?;
+                response["result"] = json!({
+                    "cols": Vec::from_iter(prepared.column_names().map(|it| json!({"name": it}))),
+                    "params": vec![json!({"name": null}); prepared.parameter_count()],
+                    "is_readonly": prepared.readonly(),
+                });
+            }
             "sequence" => {
                 for sql in text(&request["sql"]).lines() {
                     self.execute(&json!({"sql": sql}))?;
@@ -147,6 +154,10 @@ impl Interpreter<'_> {
     }
 
     fn execute(&mut self, statement: &Value) -> Result<Value, Value> {
+        let stored = statement["sql_id"].as_u64();
+        if stored.is_some_and(|id| self.requests[id as usize]["type"] != "store_sql") {
+            return Err(json!({"code": "BAD_REQUEST"}));
+        }
         let result = self.run(statement);
         if self.database.is_autocommit()
             && let Ok(mut state) = self.run(&json!({"sql": ALL_ROWS}))

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::interpreter::encode;
 
 /// `#` stands for the number of the script, `%` for that of a row, and `?` for a value.
-const STATEMENTS: [&str; 20] = [
+const STATEMENTS: [&str; 23] = [
     "BEGIN",
     "begin immediate",
     "COMMIT",
@@ -30,8 +30,14 @@ const STATEMENTS: [&str; 20] = [
     "DELETE FROM scripts WHERE script = # AND id = % RETURNING value",
     "SELECT ? AS one, ? AS two",
     "SELECT missing FROM scripts",
+    "PRAGMA case_sensitive_like = 1",
+    "CREATE TEMP TABLE own (it)",
+    "SELECT 'a' LIKE 'A'",
     READ,
 ];
+
+/// Shows whether a session has kept anything of another client.
+const SESSION: &str = "SELECT 'a' LIKE 'A', last_insert_rowid()";
 
 /// The places of the statements that write.
 const WRITES: std::ops::Range<usize> = 9..17;
@@ -53,7 +59,7 @@ pub(super) fn draw(number: u32, random: &mut Random) -> Vec<Value> {
     let mut grammar = Grammar {
         number,
         random,
-        requests: Vec::new(),
+        requests: vec![execute(SESSION)],
     };
     for _ in 0..=grammar.random.below(3) {
         let request = grammar.request();
@@ -83,7 +89,12 @@ impl Grammar<'_> {
 
     fn request(&mut self) -> Value {
         let places = 0..=self.random.below(5);
-        match self.random.below(8) {
+        match self.random.below(10) {
+            // Only other scripts store a text under this number.
+            9 => json!({"type": "execute", "stmt": {"sql_id": self.requests.len()}}),
+            8 => {
+                json!({"type": "describe", "sql": self.pick(&[READ, STATEMENTS[10]]).replace(['#', '%'], "0")})
+            }
             0 => json!({"type": "get_autocommit"}),
             1..3 => {
                 let texts = places.map(|_| self.text().replace('?', "'a;b'"));
