@@ -122,6 +122,8 @@ impl Replica {
         self.note_reached(&instance);
         // An open transaction would keep the state from being opened again.
         match instance.deferred.commit().await {
+            // The instance may have ended before it had applied again what an earlier one had told.
+            Ok(()) if !instance.local_barrier.is_open(instance.recovered) => {}
             Ok(()) => self.uncommitted.store(false, Ordering::SeqCst),
             Err(error) => {
                 tracing::warn!(%error, "the last applied commands could not be committed; the log has them");

@@ -66,7 +66,7 @@ pub struct Replica {
     reached: AtomicU64,
     /// The revision of that state.
     reached_revision: AtomicI64,
-    /// Set when an instance has ended and its last applied entries are not committed to SQLite.
+    /// Set when an instance has ended, and SQLite lacks entries that a client may have seen.
     uncommitted: AtomicBool,
     /// Why the node takes no writes.
     problem: Problem,
