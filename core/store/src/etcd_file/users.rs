@@ -67,7 +67,8 @@ pub(super) fn encode_role(role: &UserRole) -> Vec<u8> {
 pub(super) fn decode_role(stored: Bytes) -> Option<UserRole> {
     let stored = StoredRole::decode(stored).ok()?;
     let mut permissions = stored.permissions;
-    permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
+    // Permissions with the same first key stay in the order of their grants.
+    permissions.sort_by(|a, b| a.key.cmp(&b.key));
     (!stored.name.is_empty()).then_some(UserRole {
         name: stored.name,
         permissions,
