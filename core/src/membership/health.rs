@@ -56,6 +56,8 @@ pub struct NodeHealth {
     arrival: Arrival,
     pace: Pace,
     watched_since: Instant,
+    /// Since when this leader has missed the node, in this term and earlier ones.
+    missed_since: Instant,
     last_heard: Option<Instant>,
     /// When it first responded after its last loss. None for an established node that was never
     /// lost.
@@ -80,6 +82,7 @@ impl NodeHealth {
             arrival,
             pace: Pace::Heartbeats,
             watched_since: now,
+            missed_since: now,
             last_heard: None,
             stable_since: None,
             lag: None,
@@ -127,7 +130,7 @@ impl NodeHealth {
         match self.last_heard {
             Some(_) if silent <= silence => Contact::Responding,
             _ if silent < loss => Contact::Silent(silent),
-            _ => Contact::Lost(silent),
+            heard => Contact::Lost(now.since(heard.unwrap_or(self.missed_since))),
         }
     }
 
@@ -218,6 +221,20 @@ impl Health {
         self.nodes
             .entry(node)
             .or_insert_with(|| NodeHealth::new(arrival, now));
+    }
+
+    /// Takes over the silences that this node has seen in an `earlier` term, if that ended less than
+    /// `policy.standby_loss` before `now`. Otherwise no node is lost for long while leaders change.
+    /// A node still has the usual time for its first response.
+    pub fn resume(&mut self, (earlier, ended): &(Self, Instant), policy: &Policy, now: Instant) {
+        if now.since(*ended) >= policy.standby_loss {
+            return;
+        }
+        for (node, health) in &mut self.nodes {
+            if let Some(before) = earlier.node(*node).filter(|it| it.last_heard.is_none()) {
+                health.missed_since = before.missed_since;
+            }
+        }
     }
 
     /// Drops the nodes for which `is_member` is false.

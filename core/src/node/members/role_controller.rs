@@ -49,6 +49,8 @@ pub(crate) struct RoleController {
     policy: Policy,
     /// This leader's observations in its current term.
     watch: Option<LeaderObservations>,
+    /// The observations of the last term in which this node has led, and the end of that term.
+    earlier: Option<(Health, Instant)>,
     /// Since when this process has known each member, also as a follower.
     known_since: BTreeMap<NodeId, Instant>,
     /// The last step, if it failed. It is tried four times a second.
@@ -89,6 +91,7 @@ impl RoleController {
             clocks,
             policy,
             watch: None,
+            earlier: None,
             known_since: BTreeMap::new(),
             failed: None,
         }
@@ -117,7 +120,10 @@ impl RoleController {
             .metrics()
             .and_then(|metrics| self.look(&metrics))
         else {
-            (self.watch, self.failed) = (None, None);
+            if let Some(ended) = self.watch.take() {
+                self.earlier = Some((ended.health, runtime::now()));
+            }
+            self.failed = None;
             self.status.set(None);
             return;
         };
@@ -338,6 +344,9 @@ impl RoleController {
                 Arrival::Newcomer
             };
             watch.health.watch(NodeId(member.id), arrival, now);
+        }
+        if let Some(earlier) = self.earlier.take() {
+            watch.health.resume(&earlier, &self.policy, now);
         }
         let is_member = |node: NodeId| members.iter().any(|member| member.id == node.0);
         watch.health.retain(is_member);
