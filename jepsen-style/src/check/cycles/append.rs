@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use super::anomaly::Anomaly;
 use super::append_order::AppendOrder;
-use super::evidence::{Evidence, Findings};
+use super::evidence::{Evidence, Findings, Flaw};
 use super::explain::Unjudgeable;
 use super::fan::Fan;
 use super::graph::{EdgeKind, GraphBuilder, Node};
@@ -197,31 +197,17 @@ impl<'a> Inference<'a> {
             let number = self.numbers.get(*value);
             self.order.push(number);
             if number == NONE {
-                let evidence = Evidence::Garbage {
-                    reader: TransactionId(reader),
-                    key,
-                    value: *value,
-                };
-                self.findings.add(Anomaly::GarbageRead, evidence);
+                self.findings.add_read(reader, key, *value, Flaw::Garbage);
                 is_sound = false;
             } else if std::mem::replace(&mut self.is_seen[number as usize], true) {
-                let evidence = Evidence::Duplicate {
-                    reader: TransactionId(reader),
-                    key,
-                    value: *value,
-                };
-                self.findings.add(Anomaly::DuplicateElements, evidence);
+                self.findings.add_read(reader, key, *value, Flaw::Duplicate);
                 is_sound = false;
             } else {
                 self.took_effect[self.appends[number as usize].transaction as usize] = true;
                 if self.is_out_of_turn(number) {
-                    let evidence = Evidence::Reordered {
-                        reader: TransactionId(reader),
-                        writer: TransactionId(self.appends[number as usize].transaction),
-                        key,
-                        value: *value,
-                    };
-                    self.findings.add(Anomaly::IncompatibleOrder, evidence);
+                    let writer = TransactionId(self.appends[number as usize].transaction);
+                    self.findings
+                        .add_read(reader, key, *value, Flaw::Reordered(writer));
                     is_sound = false;
                 }
             }
@@ -333,12 +319,7 @@ impl<'a> Inference<'a> {
             is_early.then(|| operation.value())
         });
         if let Some(value) = early {
-            let evidence = Evidence::Future {
-                transaction: TransactionId(reader),
-                key,
-                value,
-            };
-            self.findings.add(Anomaly::GarbageRead, evidence);
+            self.findings.add_read(reader, key, value, Flaw::Future);
         }
         if !is_consistent {
             let evidence = Evidence::Contradiction {
@@ -372,7 +353,9 @@ impl<'a> Inference<'a> {
             for value in list {
                 let number = self.numbers.get(*value);
                 if number != NONE && self.appends[number as usize].outcome == Outcome::Failed {
-                    self.uncommitted_read(Anomaly::G1a, reader, key, number);
+                    let writer = TransactionId(self.appends[number as usize].transaction);
+                    self.findings
+                        .add_read(reader, key, *value, Flaw::Aborted(writer));
                     return;
                 }
             }
@@ -381,20 +364,10 @@ impl<'a> Inference<'a> {
         if number != NONE {
             let append = self.appends[number as usize];
             if !append.is_final && append.transaction != reader {
-                self.uncommitted_read(Anomaly::G1b, reader, key, number);
+                let flaw = Flaw::Intermediate(TransactionId(append.transaction));
+                self.findings.add_read(reader, key, append.value, flaw);
             }
         }
-    }
-
-    fn uncommitted_read(&mut self, anomaly: Anomaly, reader: Node, key: KeyId, number: u32) {
-        let append = self.appends[number as usize];
-        let evidence = Evidence::Premature {
-            reader: TransactionId(reader),
-            writer: TransactionId(append.transaction),
-            key,
-            value: append.value,
-        };
-        self.findings.add(anomaly, evidence);
     }
 
     /// Finds two transactions that read the same version and then both appended.
@@ -446,12 +419,7 @@ impl<'a> Inference<'a> {
         for value in &list[same..] {
             let number = self.numbers.get(*value);
             if number == NONE {
-                let evidence = Evidence::Garbage {
-                    reader: TransactionId(reader),
-                    key,
-                    value: *value,
-                };
-                self.findings.add(Anomaly::GarbageRead, evidence);
+                self.findings.add_read(reader, key, *value, Flaw::Garbage);
             } else {
                 self.took_effect[self.appends[number as usize].transaction as usize] = true;
             }

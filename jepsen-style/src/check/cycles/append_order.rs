@@ -62,65 +62,37 @@ impl<'a> AppendOrder<'a> {
     /// Finds an append of `second` that comes after an append of `first`, with the fewest versions
     /// between the two.
     fn overwrote(&self, first: TransactionId, second: TransactionId) -> Option<Reason> {
-        let mut best: Option<(usize, Reason)> = None;
-        for before in self.steps(first, MicroKind::Append) {
+        let pairs = self.steps(first, MicroKind::Append).filter_map(|before| {
             let VersionPlace::Seen(from) = self.place(before.key, before.value()) else {
-                continue;
+                return None;
             };
-            for after in self
-                .steps(second, MicroKind::Append)
-                .filter(|after| after.key == before.key)
-            {
-                let Some((distance, known)) = self.distance(after, from + 1) else {
-                    continue;
-                };
-                if best.is_none_or(|(least, _)| distance < least) {
-                    let (key, before, after) = (before.key, before.value(), after.value());
-                    best = Some((
-                        distance,
-                        Reason::Overwrote {
-                            key,
-                            before,
-                            after,
-                            known,
-                        },
-                    ));
-                }
-            }
-        }
-        best.map(|(_, reason)| reason)
+            Some((before, self.nearest(second, before.key, from + 1)?))
+        });
+        let (before, (_, after, known)) = pairs.min_by_key(|(_, (distance, ..))| *distance)?;
+        Some(Reason::Overwrote {
+            key: before.key,
+            before: before.value(),
+            after,
+            known,
+        })
     }
 
     fn missed(&self, first: TransactionId, second: TransactionId) -> Option<Reason> {
-        let mut best: Option<(usize, Reason)> = None;
-        for read in self.steps(first, MicroKind::ReadList) {
+        let pairs = self.steps(first, MicroKind::ReadList).filter_map(|read| {
             let list = self.transactions.elements(read);
             if !self.longest(read.key).starts_with(list) {
                 // This read has no place in the order, so it made no edge.
-                continue;
+                return None;
             }
-            for after in self
-                .steps(second, MicroKind::Append)
-                .filter(|after| after.key == read.key)
-            {
-                let Some((distance, known)) = self.distance(after, list.len()) else {
-                    continue;
-                };
-                if best.is_none_or(|(least, _)| distance < least) {
-                    let (key, seen, missed) = (read.key, list.last().copied(), after.value());
-                    best = Some((
-                        distance,
-                        Reason::Missed {
-                            key,
-                            seen,
-                            missed,
-                            known,
-                        },
-                    ));
-                }
-            }
-        }
-        best.map(|(_, reason)| reason)
+            Some((read, self.nearest(second, read.key, list.len())?))
+        });
+        let (read, (_, missed, known)) = pairs.min_by_key(|(_, (distance, ..))| *distance)?;
+        Some(Reason::Missed {
+            key: read.key,
+            seen: self.transactions.elements(read).last().copied(),
+            missed,
+            known,
+        })
     }
 
     /// Finds a key whose last known version `first` read before it appended, and to which `second`
@@ -147,17 +119,23 @@ impl<'a> AppendOrder<'a> {
         })
     }
 
-    /// Number of versions between position `from` and an append. `None` if the append comes before.
-    fn distance(&self, append: &MicroOperation, from: usize) -> Option<(usize, KnownFrom)> {
-        match self.place(append.key, append.value()) {
-            VersionPlace::Seen(place) => place
-                .checked_sub(from)
-                .map(|distance| (distance, KnownFrom::Observation)),
-            VersionPlace::Unseen => {
-                let distance = self.longest(append.key).len().checked_sub(from)?;
-                Some((distance, KnownFrom::NeverSeen))
-            }
-        }
+    /// The first append of `writer` at or after position `from` of a key: its distance from there,
+    /// its value, and how its place is known.
+    fn nearest(
+        &self,
+        writer: TransactionId,
+        key: KeyId,
+        from: usize,
+    ) -> Option<(usize, ValueId, KnownFrom)> {
+        let appends = self.steps(writer, MicroKind::Append);
+        let later = appends.filter(|it| it.key == key).filter_map(|append| {
+            let (place, known) = match self.place(key, append.value()) {
+                VersionPlace::Seen(place) => (place, KnownFrom::Observation),
+                VersionPlace::Unseen => (self.longest(key).len(), KnownFrom::NeverSeen),
+            };
+            Some((place.checked_sub(from)?, append.value(), known))
+        });
+        later.min_by_key(|(distance, ..)| *distance)
     }
 }
 

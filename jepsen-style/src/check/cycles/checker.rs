@@ -3,7 +3,7 @@
 use super::anomaly::IsolationLevel;
 use super::convert::{Converted, Dialect};
 use super::evidence::Findings;
-use super::explain::{Names, in_words, occurrence};
+use super::explain::{in_words, occurrence};
 use super::{MicroKind, list_append, rw_register, whole_order};
 use crate::check::{Checker, Report, Verdict};
 use crate::deadline;
@@ -38,7 +38,7 @@ impl Checker for RwRegister {
 fn check(history: &History, dialect: Dialect, level: IsolationLevel) -> Report {
     let converted = match Converted::new(history, dialect) {
         Ok(converted) => converted,
-        Err(error) => return Report::misfit(error.to_string()),
+        Err(error) => return Report::misfit(error),
     };
     let findings = match dialect {
         Dialect::ListAppend => list_append(&converted.transactions).and_then(|findings| {
@@ -84,7 +84,7 @@ fn check(history: &History, dialect: Dialect, level: IsolationLevel) -> Report {
 /// Creates the report for a store with the isolation level `level`: the worst forbidden anomaly
 /// with an explanation, the count of every anomaly, and the verdict on every level.
 #[must_use]
-pub fn report(findings: &Findings, level: IsolationLevel, names: &dyn Names) -> Report {
+pub fn report(findings: &Findings, level: IsolationLevel, names: &Converted<'_>) -> Report {
     let forbidden = findings
         .anomalies()
         .iter()

@@ -5,9 +5,9 @@
 //! "x", [1]]]` when it completes. Registers use `w` and `r`. Keys and values may be anything. They
 //! are numbered here, and reports show the original ones.
 
-use rustc_hash::FxHashMap;
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
 
-use super::explain::Names;
 use super::transactions::{
     KeyId, NEVER, NIL, Span, TransactionId, Transactions, ValueId, index_u32,
 };
@@ -23,32 +23,6 @@ pub enum Dialect {
     Register,
 }
 
-/// Why a history cannot be converted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConvertError {
-    /// An operation is not a transaction.
-    #[error(
-        "operation {place} is not a transaction (f is not txn or the value is not a list): {operation}"
-    )]
-    NotATransaction {
-        /// Index of the operation in the history.
-        place: usize,
-        /// The operation.
-        operation: String,
-    },
-    /// A completion has other micro-operations than its invocation.
-    #[error("{0}")]
-    OtherSteps(String),
-    /// A micro-operation is not valid.
-    #[error("operation {place} has an invalid micro-operation: {micro}")]
-    NotUnderstood {
-        /// Index of the operation in the history.
-        place: usize,
-        /// The micro-operation.
-        micro: String,
-    },
-}
-
 /// Packed transactions with the original keys and values.
 #[derive(Debug)]
 pub struct Converted<'a> {
@@ -58,31 +32,8 @@ pub struct Converted<'a> {
     /// The place of each transaction in the history.
     places: Vec<u32>,
     /// Each key with the object of its transaction. Objects are independent.
-    keys: Interner<(&'a Value, &'a Value)>,
-    values: Interner<&'a Value>,
-}
-
-/// Numbers for the values of a history.
-#[derive(Debug)]
-struct Interner<T> {
-    numbers: FxHashMap<T, u32>,
-    values: Vec<T>,
-}
-
-impl<T: Copy + Eq + std::hash::Hash> Interner<T> {
-    fn new() -> Self {
-        Self {
-            numbers: FxHashMap::default(),
-            values: Vec::new(),
-        }
-    }
-
-    fn number(&mut self, value: T) -> u32 {
-        *self.numbers.entry(value).or_insert_with(|| {
-            self.values.push(value);
-            index_u32(self.values.len() - 1)
-        })
-    }
+    keys: IndexSet<(&'a Value, &'a Value), FxBuildHasher>,
+    values: IndexSet<&'a Value, FxBuildHasher>,
 }
 
 /// Numbers from here on are indexes of interned values. Smaller numbers stand for themselves.
@@ -90,13 +41,13 @@ const FIRST_INTERNED: ValueId = 1 << 31;
 
 impl<'a> Converted<'a> {
     /// Packs the transactions of a history.
-    pub fn new(history: &'a History, dialect: Dialect) -> Result<Self, ConvertError> {
+    pub fn new(history: &'a History, dialect: Dialect) -> Result<Self, String> {
         let mut converted = Self {
             transactions: Transactions::with_capacity(history.len(), history.len() * 2, 0),
             history: history.operations(),
             places: Vec::with_capacity(history.len()),
-            keys: Interner::new(),
-            values: Interner::new(),
+            keys: IndexSet::default(),
+            values: IndexSet::default(),
         };
         let mut list = Vec::new();
         for (place, operation) in history.operations().iter().enumerate() {
@@ -123,27 +74,22 @@ impl<'a> Converted<'a> {
         operation: &'a Operation,
         dialect: Dialect,
         list: &mut Vec<ValueId>,
-    ) -> Result<(), ConvertError> {
+    ) -> Result<(), String> {
         let told = match operation.outcome {
             Outcome::Ok => &operation.output,
             Outcome::Failed | Outcome::Unknown => &operation.input,
         };
-        let micros = match (operation.function.as_str(), told.as_list()) {
-            ("txn", Some(micros)) => micros,
-            _ => {
-                let operation = operation.to_string();
-                return Err(ConvertError::NotATransaction { place, operation });
-            }
+        let ("txn", Some(micros)) = (operation.function.as_str(), told.as_list()) else {
+            return Err(format!(
+                "operation {place} is not a transaction (f is not txn or the value is not a list): {operation}"
+            ));
         };
         Shape::Steps
             .response(operation)
-            .map_err(|why| ConvertError::OtherSteps(format!("{operation}: {why}")))?;
+            .map_err(|why| format!("{operation}: {why}"))?;
         for micro in micros {
             self.micro(micro, dialect, operation, list).ok_or_else(|| {
-                ConvertError::NotUnderstood {
-                    place,
-                    micro: micro.to_string(),
-                }
+                format!("operation {place} has an invalid micro-operation: {micro}")
             })?;
         }
         Ok(())
@@ -160,15 +106,15 @@ impl<'a> Converted<'a> {
         let [function, key, value] = micro.as_list()? else {
             return None;
         };
-        let key = KeyId(self.keys.number((&operation.key, key)));
+        let key = KeyId(index_u32(self.keys.insert_full((&operation.key, key)).0));
         match (dialect, function.as_text()?) {
             (Dialect::ListAppend, "append") => {
-                let value = self.value(value);
+                let value = self.number(value);
                 self.transactions.append(key, value);
             }
             // A read could not tell a written nil from the initial state.
             (Dialect::Register, "w" | "write") if !value.is_nil() => {
-                let value = self.value(value);
+                let value = self.number(value);
                 self.transactions.write(key, value);
             }
             // Without a commit the result of a read is not known.
@@ -176,7 +122,7 @@ impl<'a> Converted<'a> {
             (Dialect::ListAppend, "r" | "read") => {
                 list.clear();
                 if !value.is_nil() {
-                    list.extend(value.as_list()?.iter().map(|element| self.value(element)));
+                    list.extend(value.as_list()?.iter().map(|element| self.number(element)));
                 }
                 self.transactions.read_list(key, list);
             }
@@ -184,7 +130,7 @@ impl<'a> Converted<'a> {
                 let value = if value.is_nil() {
                     NIL
                 } else {
-                    self.value(value)
+                    self.number(value)
                 };
                 self.transactions.read_value(key, value);
             }
@@ -193,31 +139,33 @@ impl<'a> Converted<'a> {
         Some(())
     }
 
-    fn value(&mut self, value: &'a Value) -> ValueId {
+    fn number(&mut self, value: &'a Value) -> ValueId {
         match value.as_integer().map(u32::try_from) {
             Some(Ok(number)) if number < FIRST_INTERNED => number,
-            _ => FIRST_INTERNED + self.values.number(value),
+            _ => FIRST_INTERNED + index_u32(self.values.insert_full(value).0),
         }
     }
-}
 
-impl Names for Converted<'_> {
-    fn place(&self, transaction: TransactionId) -> Option<usize> {
-        Some(self.places[transaction.index()] as usize)
+    /// The place of a transaction in its history.
+    pub(super) fn place(&self, transaction: TransactionId) -> usize {
+        self.places[transaction.index()] as usize
     }
 
-    fn story(&self, transaction: TransactionId) -> Option<String> {
-        Some(self.history[self.place(transaction)?].to_string())
+    /// A transaction with all that it did.
+    pub(super) fn operation(&self, transaction: TransactionId) -> &Operation {
+        &self.history[self.place(transaction)]
     }
 
-    fn key(&self, key: KeyId) -> String {
-        self.keys.values[key.index()].1.to_string()
+    /// The name of a key in texts.
+    pub(super) fn key(&self, key: KeyId) -> String {
+        self.keys[key.index()].1.to_string()
     }
 
-    fn value(&self, value: ValueId) -> String {
+    /// The name of a value in texts.
+    pub(super) fn value(&self, value: ValueId) -> String {
         match value.checked_sub(FIRST_INTERNED) {
             None => value.to_string(),
-            Some(place) => self.values.values[place as usize].to_string(),
+            Some(place) => self.values[place as usize].to_string(),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::anomaly::{Anomaly, CycleKind, IsolationLevel, Layer};
+use super::graph::Node;
 use super::transactions::{KeyId, TransactionId, ValueId};
 use crate::check::Verdict;
 
@@ -79,32 +80,16 @@ pub struct Step {
 /// One occurrence of an anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// `reader` read `value`, which no transaction wrote.
-    Garbage {
+    /// A transaction read a value that it must not see.
+    Read {
         /// The reader.
         reader: TransactionId,
         /// The key.
         key: KeyId,
         /// The value.
         value: ValueId,
-    },
-    /// The transaction read a value that it wrote only later.
-    Future {
-        /// The transaction.
-        transaction: TransactionId,
-        /// The key.
-        key: KeyId,
-        /// The value.
-        value: ValueId,
-    },
-    /// `reader` read a list that contains `value` twice.
-    Duplicate {
-        /// The reader.
-        reader: TransactionId,
-        /// The key.
-        key: KeyId,
-        /// The value.
-        value: ValueId,
+        /// What is wrong with the value.
+        flaw: Flaw,
     },
     /// The lists that `first` and `second` read differ at `position`.
     Incompatible {
@@ -116,28 +101,6 @@ pub enum Evidence {
         key: KeyId,
         /// The first position at which the lists differ.
         position: usize,
-    },
-    /// `reader` read a list with `value` but without an element that `writer` had appended before.
-    Reordered {
-        /// The reader.
-        reader: TransactionId,
-        /// The transaction that appended.
-        writer: TransactionId,
-        /// The key.
-        key: KeyId,
-        /// The value.
-        value: ValueId,
-    },
-    /// `reader` read a value of `writer`, which aborted or overwrote it later.
-    Premature {
-        /// The reader.
-        reader: TransactionId,
-        /// The writer.
-        writer: TransactionId,
-        /// The key.
-        key: KeyId,
-        /// The value.
-        value: ValueId,
     },
     /// The transaction reads `key` inconsistently.
     Contradiction {
@@ -161,6 +124,23 @@ pub enum Evidence {
     Cycle(Vec<Step>),
     /// These transactions have no valid order. The list is empty if no short one was found.
     NoOrder(Vec<TransactionId>),
+}
+
+/// What is wrong with a value that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// No transaction wrote it.
+    Garbage,
+    /// The reader wrote it only later.
+    Future,
+    /// The list has it twice.
+    Duplicate,
+    /// The list has it without an element that this writer had appended before.
+    Reordered(TransactionId),
+    /// This writer aborted.
+    Aborted(TransactionId),
+    /// This writer overwrote it.
+    Intermediate(TransactionId),
 }
 
 /// The occurrences of one anomaly.
@@ -231,6 +211,24 @@ impl Findings {
             found.examples.sort_by_key(Evidence::size);
             found.examples.truncate(EXAMPLES);
         }
+    }
+
+    /// Adds a wrong read as the anomaly that its flaw is.
+    pub(super) fn add_read(&mut self, reader: Node, key: KeyId, value: ValueId, flaw: Flaw) {
+        let anomaly = match flaw {
+            Flaw::Garbage | Flaw::Future => Anomaly::GarbageRead,
+            Flaw::Duplicate => Anomaly::DuplicateElements,
+            Flaw::Reordered(_) => Anomaly::IncompatibleOrder,
+            Flaw::Aborted(_) => Anomaly::G1a,
+            Flaw::Intermediate(_) => Anomaly::G1b,
+        };
+        let evidence = Evidence::Read {
+            reader: TransactionId(reader),
+            key,
+            value,
+            flaw,
+        };
+        self.add(anomaly, evidence);
     }
 }
 

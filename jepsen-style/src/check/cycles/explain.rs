@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::anomaly::Anomaly;
-use super::evidence::{Evidence, KnownFrom, Reason, Step};
+use super::convert::Converted;
+use super::evidence::{Evidence, Flaw, KnownFrom, Reason, Step};
 use super::graph::EdgeKind;
 use super::transactions::{KeyId, Span, TransactionId, ValueId};
 
@@ -75,12 +76,12 @@ pub enum Unjudgeable {
 impl Unjudgeable {
     /// The error with the names of transactions, keys and values.
     #[must_use]
-    pub fn in_words(&self, names: &dyn Names) -> String {
+    pub fn in_words(&self, names: &Converted<'_>) -> String {
         match self {
             Self::Overlap { transaction } => format!(
                 "{} was invoked while its process had another open transaction, or it completed \
                  before it was invoked",
-                described(*transaction, names)
+                names.operation(*transaction)
             ),
             Self::RepeatedValue {
                 first,
@@ -91,206 +92,96 @@ impl Unjudgeable {
                 "{} was written to {} twice, so a read does not tell which write it saw: {}; {}",
                 names.value(*value),
                 names.key(*key),
-                described(*first, names),
-                described(*second, names)
+                names.operation(*first),
+                names.operation(*second)
             ),
             Self::WrongKind { transaction, key } => format!(
                 "{} uses {} both as a list and as a register",
-                described(*transaction, names),
+                names.operation(*transaction),
                 names.key(*key)
             ),
         }
     }
 }
 
-/// A transaction with all that it did, or its short name.
-fn described(transaction: TransactionId, names: &dyn Names) -> String {
-    let story = names.story(transaction);
-    story.unwrap_or_else(|| names.transaction(transaction))
-}
-
-/// The names of transactions, keys and values in texts.
-pub trait Names {
-    /// The short name of a transaction.
-    fn transaction(&self, transaction: TransactionId) -> String {
-        format!("T{}", transaction.0)
-    }
-
-    /// The place of a transaction in its history, if there is one.
-    fn place(&self, _: TransactionId) -> Option<usize> {
-        None
-    }
-
-    /// A transaction with its operations, or `None` if only its short name is known.
-    fn story(&self, transaction: TransactionId) -> Option<String>;
-
-    /// A key.
-    fn key(&self, key: KeyId) -> String;
-
-    /// A value.
-    fn value(&self, value: ValueId) -> String;
-}
-
-/// Numbers as names.
-#[derive(Clone, Copy, Debug)]
-pub struct PlainNames;
-
-impl Names for PlainNames {
-    fn story(&self, _: TransactionId) -> Option<String> {
-        None
-    }
-
-    fn key(&self, key: KeyId) -> String {
-        format!("k{}", key.0)
-    }
-
-    fn value(&self, value: ValueId) -> String {
-        value.to_string()
-    }
-}
-
 /// Describes one occurrence: a headline, a line for each edge of a cycle, and the transactions that
 /// take part.
 #[must_use]
-pub fn in_words(anomaly: Anomaly, evidence: &Evidence, names: &dyn Names) -> Vec<String> {
-    let name = |transaction: &TransactionId| names.transaction(*transaction);
-    let (key, value) = (
-        |key: &KeyId| names.key(*key),
-        |value: &ValueId| names.value(*value),
-    );
-    let mut lines = Vec::new();
-    match evidence {
-        Evidence::Garbage {
-            reader,
-            key: at,
-            value: what,
-        } => {
-            lines.push(format!(
-                "{anomaly}: {} read {} at {}, which no transaction wrote",
-                name(reader),
-                value(what),
-                key(at)
-            ));
+pub fn in_words(anomaly: Anomaly, evidence: &Evidence, names: &Converted<'_>) -> Vec<String> {
+    let mut lines = vec![format!("{anomaly}: {}", headline(evidence, names))];
+    if let Evidence::Cycle(steps) = evidence {
+        for (place, step) in steps.iter().enumerate() {
+            let next = steps[(place + 1) % steps.len()].transaction;
+            let why = reason_in_words(*step, next, names);
+            lines.push(format!("{} < {next}: {why}", step.transaction));
         }
-        Evidence::Future {
-            transaction,
-            key: at,
-            value: what,
-        } => lines.push(format!(
-            "{anomaly}: {} read {} at {} before it wrote that value itself",
-            name(transaction),
-            value(what),
-            key(at)
-        )),
-        Evidence::Duplicate {
+    }
+    for transaction in participants(evidence) {
+        lines.push(format!("{transaction}: {}", names.operation(transaction)));
+    }
+    lines
+}
+
+fn headline(evidence: &Evidence, names: &Converted<'_>) -> String {
+    match evidence {
+        Evidence::Read {
             reader,
-            key: at,
-            value: what,
+            key,
+            value,
+            flaw,
         } => {
-            lines.push(format!(
-                "{anomaly}: {} read {} twice in the list {}",
-                name(reader),
-                value(what),
-                key(at)
-            ));
+            let (key, value) = (names.key(*key), names.value(*value));
+            let read = format!("{reader} read {value} at {key}");
+            match flaw {
+                Flaw::Garbage => format!("{read}, which no transaction wrote"),
+                Flaw::Future => format!("{read} before it wrote that value itself"),
+                Flaw::Duplicate => format!("{reader} read {value} twice in the list {key}"),
+                Flaw::Reordered(writer) => {
+                    format!("{read} without an element that {writer} had appended before")
+                }
+                Flaw::Aborted(writer) => format!("{read}, which {writer} wrote before it aborted"),
+                Flaw::Intermediate(writer) => {
+                    format!("{read}, which {writer} wrote and then overwrote")
+                }
+            }
         }
         Evidence::Incompatible {
             first,
             second,
-            key: at,
+            key,
             position,
-        } => lines.push(format!(
-            "{anomaly}: {} and {} read different lists at {}; they differ from position {position} on",
-            name(first),
-            name(second),
-            key(at)
-        )),
-        Evidence::Reordered {
-            reader,
-            writer,
-            key: at,
-            value: what,
-        } => lines.push(format!(
-            "{anomaly}: {} read {} at {} without an element that {} had appended before",
-            name(reader),
-            value(what),
-            key(at),
-            name(writer)
-        )),
-        Evidence::Premature {
-            reader,
-            writer,
-            key: at,
-            value: what,
-        } => {
-            let what_then = if anomaly == Anomaly::G1a {
-                "before it aborted"
-            } else {
-                "and then overwrote"
-            };
-            lines.push(format!(
-                "{anomaly}: {} read {} at {}, which {} wrote {what_then}",
-                name(reader),
-                value(what),
-                key(at),
-                name(writer)
-            ));
-        }
-        Evidence::Contradiction {
-            transaction,
-            key: at,
-        } => lines.push(format!(
-            "{anomaly}: {} read {} differently from what it had read or written there before",
-            name(transaction),
-            key(at)
-        )),
+        } => format!(
+            "{first} and {second} read different lists at {}; they differ from position {position} on",
+            names.key(*key)
+        ),
+        Evidence::Contradiction { transaction, key } => format!(
+            "{transaction} read {} differently from what it had read or written there before",
+            names.key(*key)
+        ),
         Evidence::Lost {
             first,
             second,
-            key: at,
+            key,
             seen,
-        } => lines.push(format!(
-            "{anomaly}: {} and {} both read {} at {} and both overwrote it",
-            name(first),
-            name(second),
-            seen.as_ref()
-                .map_or_else(|| "the initial state".to_owned(), value),
-            key(at)
-        )),
-        Evidence::Cycle(steps) => {
-            lines.push(format!(
-                "{anomaly}: a cycle of {} transactions",
-                steps.len()
-            ));
-            for (place, step) in steps.iter().enumerate() {
-                let next = steps[(place + 1) % steps.len()].transaction;
-                lines.push(edge_in_words(*step, next, names));
-            }
+        } => {
+            let (key, seen) = (names.key(*key), version(*seen, names));
+            format!("{first} and {second} both read {seen} at {key} and both overwrote it")
         }
-        Evidence::NoOrder(transactions) => {
-            let whose = match transactions.len() {
-                0 => String::new(),
-                count => format!(" of these {count}"),
-            };
-            lines.push(format!(
-                "{anomaly}: no order of the transactions explains every read{whose}"
-            ));
-        }
+        Evidence::Cycle(steps) => format!("a cycle of {} transactions", steps.len()),
+        Evidence::NoOrder(transactions) => match transactions.len() {
+            0 => "no order of the transactions explains every read".to_owned(),
+            count => format!("no order of the transactions explains every read of these {count}"),
+        },
     }
-    let stories = participants(evidence)
-        .into_iter()
-        .filter_map(|transaction| {
-            names
-                .story(transaction)
-                .map(|story| format!("{}: {story}", names.transaction(transaction)))
-        });
-    lines.extend(stories);
-    lines
+}
+
+fn version(seen: Option<ValueId>, names: &Converted<'_>) -> String {
+    seen.map_or_else(|| "the initial state".to_owned(), |seen| names.value(seen))
 }
 
 /// The transactions of an occurrence as data: the name of each, its place in the history, and in a
 /// cycle the reason why it comes before the next one.
-pub(super) fn occurrence(evidence: &Evidence, names: &dyn Names) -> Vec<serde_json::Value> {
+pub(super) fn occurrence(evidence: &Evidence, names: &Converted<'_>) -> Vec<serde_json::Value> {
     let steps = match evidence {
         Evidence::Cycle(steps) => &steps[..],
         _ => &[],
@@ -302,7 +193,7 @@ pub(super) fn occurrence(evidence: &Evidence, names: &dyn Names) -> Vec<serde_js
             .get(place)
             .map(|step| reason_in_words(*step, next, names));
         json!({
-            "name": names.transaction(*transaction),
+            "name": transaction.to_string(),
             "operation": names.place(*transaction),
             "because": because,
         })
@@ -313,30 +204,24 @@ pub(super) fn occurrence(evidence: &Evidence, names: &dyn Names) -> Vec<serde_js
 /// The transactions of an occurrence.
 fn participants(evidence: &Evidence) -> Vec<TransactionId> {
     match evidence {
-        Evidence::Garbage { reader, .. } | Evidence::Duplicate { reader, .. } => vec![*reader],
-        Evidence::Contradiction { transaction, .. } | Evidence::Future { transaction, .. } => {
-            vec![*transaction]
-        }
+        Evidence::Read { reader, flaw, .. } => match flaw {
+            Flaw::Garbage | Flaw::Future | Flaw::Duplicate => vec![*reader],
+            Flaw::Reordered(writer) | Flaw::Aborted(writer) | Flaw::Intermediate(writer) => {
+                vec![*writer, *reader]
+            }
+        },
+        Evidence::Contradiction { transaction, .. } => vec![*transaction],
         Evidence::Incompatible { first, second, .. } | Evidence::Lost { first, second, .. } => {
             vec![*first, *second]
-        }
-        Evidence::Premature { reader, writer, .. } | Evidence::Reordered { reader, writer, .. } => {
-            vec![*writer, *reader]
         }
         Evidence::Cycle(steps) => steps.iter().map(|step| step.transaction).collect(),
         Evidence::NoOrder(transactions) => transactions.clone(),
     }
 }
 
-fn edge_in_words(step: Step, next: TransactionId, names: &dyn Names) -> String {
-    let (first, second) = (names.transaction(step.transaction), names.transaction(next));
-    let why = reason_in_words(step, next, names);
-    format!("{first} < {second}: {why}")
-}
-
-/// Why the transaction of `step` comes before `next`.
-fn reason_in_words(step: Step, next: TransactionId, names: &dyn Names) -> String {
-    let (first, second) = (names.transaction(step.transaction), names.transaction(next));
+/// Why the transaction of `step` comes before `second`.
+fn reason_in_words(step: Step, second: TransactionId, names: &Converted<'_>) -> String {
+    let first = step.transaction;
     match step.reason {
         Reason::Overwrote {
             key,
@@ -351,11 +236,8 @@ fn reason_in_words(step: Step, next: TransactionId, names: &dyn Names) -> String
             )
         }
         Reason::Read { key, value } => {
-            format!(
-                "{first} wrote {} to {}, and {second} read it",
-                names.value(value),
-                names.key(key)
-            )
+            let (key, value) = (names.key(key), names.value(value));
+            format!("{first} wrote {value} to {key}, and {second} read it")
         }
         Reason::Missed {
             key,
@@ -363,8 +245,7 @@ fn reason_in_words(step: Step, next: TransactionId, names: &dyn Names) -> String
             missed,
             known,
         } => {
-            let seen =
-                seen.map_or_else(|| "the initial state".to_owned(), |seen| names.value(seen));
+            let seen = version(seen, names);
             let (key, missed) = (names.key(key), names.value(missed));
             format!(
                 "{first} read {seen} at {key}, which is older than {missed} from {second}{}",

@@ -61,14 +61,8 @@ pub(super) struct KindSet(u16);
 impl KindSet {
     pub(super) const ALL: Self = Self(u16::MAX);
 
-    pub(super) const fn of(kinds: &[EdgeKind]) -> Self {
-        let mut bits = 0;
-        let mut index = 0;
-        while index < kinds.len() {
-            bits |= 1 << kinds[index] as u8;
-            index += 1;
-        }
-        Self(bits)
+    pub(super) fn of(kinds: &[EdgeKind]) -> Self {
+        kinds.iter().copied().fold(Self(0), Self::with)
     }
 
     pub(super) const fn with(self, kind: EdgeKind) -> Self {

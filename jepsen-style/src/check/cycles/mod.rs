@@ -59,8 +59,8 @@ mod whole_order;
 
 pub use anomaly::{Anomaly, CycleKind, IsolationLevel, Layer};
 pub use checker::{ListAppend, RwRegister};
-pub use evidence::{Evidence, Findings, Found, KnownFrom, Reason, Step};
-pub use explain::{Names, PlainNames, Unjudgeable, in_words};
+pub use evidence::{Evidence, Findings, Flaw, Found, KnownFrom, Reason, Step};
+pub use explain::{Unjudgeable, in_words};
 pub use graph::EdgeKind;
 pub use transactions::{
     KeyId, MicroKind, MicroOperation, NEVER, NIL, Span, TransactionId, Transactions, ValueId,

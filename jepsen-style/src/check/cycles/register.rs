@@ -20,7 +20,7 @@
 //! The order of all other versions stays open here. `whole_order` searches for it.
 
 use super::anomaly::Anomaly;
-use super::evidence::{Evidence, Findings};
+use super::evidence::{Evidence, Findings, Flaw};
 use super::explain::Unjudgeable;
 use super::fan::Fan;
 use super::graph::{EdgeKind, GraphBuilder, Node};
@@ -200,12 +200,8 @@ impl Inference<'_> {
                     later.kind == MicroKind::Write && later.value() == operation.value()
                 };
                 if is_own && group[place + 1..].iter().any(is_later) {
-                    let evidence = Evidence::Future {
-                        transaction: TransactionId(reader),
-                        key,
-                        value: operation.value(),
-                    };
-                    self.findings.add(Anomaly::GarbageRead, evidence);
+                    self.findings
+                        .add_read(reader, key, operation.value(), Flaw::Future);
                 } else if known.is_some() || is_own {
                     // The transaction read another value before, or a value that it had
                     // overwritten.
@@ -245,28 +241,19 @@ impl Inference<'_> {
         }
         let number = self.numbers.get(value);
         if number == NONE {
-            let evidence = Evidence::Garbage {
-                reader: TransactionId(reader),
-                key,
-                value,
-            };
-            self.findings.add(Anomaly::GarbageRead, evidence);
+            self.findings.add_read(reader, key, value, Flaw::Garbage);
             return None;
         }
         let write = self.writes[number as usize];
         let writer = TransactionId(write.transaction);
-        let uncommitted = Evidence::Premature {
-            reader: TransactionId(reader),
-            writer,
-            key,
-            value,
-        };
         if self.transactions.outcome(write.transaction) == Outcome::Failed {
-            self.findings.add(Anomaly::G1a, uncommitted);
+            self.findings
+                .add_read(reader, key, value, Flaw::Aborted(writer));
             return None;
         }
         if !write.is_final && write.transaction != reader {
-            self.findings.add(Anomaly::G1b, uncommitted);
+            self.findings
+                .add_read(reader, key, value, Flaw::Intermediate(writer));
         }
         Some(write.transaction)
     }
@@ -449,6 +436,7 @@ impl Inference<'_> {
                 self.builder,
                 Some(place),
             );
+            let kind = EdgeKind::TimedReadWrite;
             let first = reads.partition_point(|read| read.writer < version.writer);
             for read in reads[first..]
                 .iter()
@@ -458,20 +446,10 @@ impl Inference<'_> {
                 cuts.sort_unstable();
                 let mut start = range.start;
                 for cut in cuts.into_iter().flatten().filter(|cut| range.contains(cut)) {
-                    fan.connect(
-                        read.reader,
-                        EdgeKind::TimedReadWrite,
-                        start..cut,
-                        self.builder,
-                    );
+                    fan.connect(read.reader, kind, start..cut, self.builder);
                     start = cut + 1;
                 }
-                fan.connect(
-                    read.reader,
-                    EdgeKind::TimedReadWrite,
-                    start..range.end,
-                    self.builder,
-                );
+                fan.connect(read.reader, kind, start..range.end, self.builder);
             }
         }
     }

@@ -85,18 +85,13 @@ type Steps = Vec<(Node, EdgeKind)>;
 
 impl View<'_> {
     fn find(&mut self, kind: CycleKind) -> Option<(CycleKind, Steps)> {
-        match kind {
-            CycleKind::G0 => self
-                .cycle_of(write_kinds(self.layer))
-                .map(|steps| (kind, steps)),
-            CycleKind::G1c => self
-                .cycle_of(dependency_kinds(self.layer))
-                .map(|steps| (kind, steps)),
-            CycleKind::GSingle | CycleKind::GNonadjacent => self.snapshot_violation(),
-            CycleKind::G2Item => self
-                .cycle_of(all_kinds(self.layer))
-                .map(|steps| (kind, steps)),
-        }
+        let allowed = match kind {
+            CycleKind::G0 => write_kinds(self.layer),
+            CycleKind::G1c => dependency_kinds(self.layer),
+            CycleKind::GSingle | CycleKind::GNonadjacent => return self.snapshot_violation(),
+            CycleKind::G2Item => all_kinds(self.layer),
+        };
+        Some((kind, self.cycle_of(allowed)?))
     }
 
     fn cycle_of(&mut self, allowed: KindSet) -> Option<Steps> {

@@ -4,6 +4,8 @@
 //! of all transactions share one array, and the elements of all list reads share another.
 //! Transactions are numbered in the order of their arrival. The caller numbers the keys from zero.
 
+use std::fmt;
+
 use crate::history::Outcome;
 
 /// The number of a transaction: its position in [`Transactions`].
@@ -15,6 +17,13 @@ impl TransactionId {
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
+    }
+}
+
+/// The short name of a transaction.
+impl fmt::Display for TransactionId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "T{}", self.0)
     }
 }
 
