@@ -52,6 +52,7 @@ use crate::history::{History, Operation, Shape, Value};
 ///
 /// The methods `init`, `call` and `step` are required and define the meaning. All others are hints
 /// that make the search faster. A wrong hint leads to wrong verdicts.
+#[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait Model: Send + Sync {
     /// The state of the system.
     type State: Clone + Eq + Hash;
@@ -76,48 +77,41 @@ pub trait Model: Send + Sync {
     /// The object that an operation is about. Objects are judged separately, because a history is
     /// linearizable exactly if the history of each object is (Herlihy & Wing 1990, section 3.1).
     fn object<'a>(&self, operation: &'a Operation) -> Option<&'a Value> {
-        let _ = operation;
         None
     }
 
     /// Whether the response of `call` is wrong in some state. A history without such a response
     /// proves nothing, and its verdict is *unknown*.
     fn can_be_wrong(&self, call: &Self::Call) -> bool {
-        let _ = call;
         true
     }
 
     /// Like [`Model::can_be_wrong`], for rules that need several operations. It is asked only about
     /// a linearizable history. An error makes that history a misfit.
     fn has_evidence(&self, history: &History) -> Result<bool, String> {
-        let _ = history;
         Ok(true)
     }
 
     /// Whether `call` never changes the state. The search places such a call as soon as its
     /// response is right, and tries nothing else.
     fn is_read_only(&self, call: &Self::Call) -> bool {
-        let _ = call;
         false
     }
 
     /// Whether the response of `call` excludes many earlier states, so that [`Model::can_reach`] is
     /// worth asking.
     fn is_goal(&self, call: &Self::Call) -> bool {
-        let _ = call;
         false
     }
 
     /// Whether some calls can lead from `state` to a state in which the response of `goal` is
     /// right. Calls that [reset](Model::resets) the state for `goal` are not considered.
     fn can_reach(&self, state: &Self::State, goal: &Self::Call) -> bool {
-        let _ = (state, goal);
         true
     }
 
     /// Whether `call` can make the response of `goal` possible whatever the state before it was.
     fn resets(&self, call: &Self::Call, goal: &Self::Call) -> bool {
-        let _ = (call, goal);
         true
     }
 
@@ -125,26 +119,22 @@ pub trait Model: Send + Sync {
     /// kind is known. `calls` are in the order of their invocations. Open calls are of unknown
     /// outcome and have no response.
     fn decide(&self, calls: &[Timed<Self::Call>]) -> Option<Decision> {
-        let _ = calls;
         None
     }
 
     /// Approximate number of heap bytes of `state`. The memory bound of a search counts them.
     fn heap_bytes(&self, state: &Self::State) -> usize {
-        let _ = state;
         0
     }
 
     /// `state` as text for a person.
     fn describe(&self, state: &Self::State) -> String {
-        let _ = state;
         String::new()
     }
 
     /// The part of `state` that `call` is about, as text for a person. A report shows it after each
     /// operation, so a model with a large state should not describe all of it.
     fn describe_for(&self, state: &Self::State, call: &Self::Call) -> String {
-        let _ = call;
         self.describe(state)
     }
 }

@@ -3,7 +3,6 @@
 //! Deciding linearizability is NP-complete (Gibbons & Korach 1997), so some histories cannot be
 //! decided in a reasonable time. A search that reaches a bound reports *unknown*.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -11,7 +10,7 @@ use crate::deadline;
 pub(super) use crate::deadline::now;
 
 /// Limits of a search.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Bounds {
     /// Wall time for the whole history. `None` means no limit.
     pub time: Option<Duration>,
@@ -19,8 +18,6 @@ pub struct Bounds {
     pub memory: u64,
     /// Number of threads. More threads than objects do not help.
     pub jobs: usize,
-    /// Stops the searches of all threads, because the verdict is known.
-    pub(super) stop: AtomicBool,
 }
 
 impl Bounds {
@@ -30,7 +27,6 @@ impl Bounds {
             time: None,
             memory: 4 << 30,
             jobs: 1,
-            stop: AtomicBool::new(false),
         }
     }
 
@@ -54,46 +50,23 @@ impl Bounds {
         self.jobs = jobs.max(1);
         self
     }
-
-    /// The same limits with a cleared `stop` flag, for another search.
-    pub(super) fn afresh(&self) -> Self {
-        Self {
-            time: self.time,
-            memory: self.memory,
-            jobs: self.jobs,
-            stop: AtomicBool::new(false),
-        }
-    }
-}
-
-impl Clone for Bounds {
-    fn clone(&self) -> Self {
-        self.afresh()
-    }
 }
 
 /// Why a search gave up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exhausted {
+    #[error("the search did not end within its time")]
     Time,
+    #[error("the search did not end within its memory")]
     Memory,
+    #[error("more operations are open at a time than a search can hold")]
     Open,
     /// The turn of the search is over. It may have another one.
+    #[error("the search did not end within its steps")]
     Steps,
     /// Another thread has found the verdict.
+    #[error("the search was stopped")]
     Stopped,
-}
-
-impl fmt::Display for Exhausted {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Time => "the search did not end within its time",
-            Self::Memory => "the search did not end within its memory",
-            Self::Open => "more operations are open at a time than a search can hold",
-            Self::Steps => "the search did not end within its steps",
-            Self::Stopped => "the search was stopped",
-        })
-    }
 }
 
 /// The steps and the time that one search has spent. It reads the clock rarely, because that takes
@@ -104,6 +77,8 @@ pub(super) struct Budget<'a> {
     end: Option<Instant>,
     steps: u64,
     most_steps: u64,
+    /// Stops the searches of all threads, because the verdict is known.
+    stop: Option<&'a AtomicBool>,
 }
 
 /// Steps between two readings of the clock.
@@ -113,21 +88,18 @@ impl<'a> Budget<'a> {
     pub(super) fn new(bounds: &'a Bounds, started: Instant) -> Self {
         // A time limit that overflows the clock is no limit.
         let end = bounds.time.and_then(|time| started.checked_add(time));
-        let outer = deadline::current();
         Self {
             bounds,
-            end: end
-                .zip(outer)
-                .map(|(end, outer)| end.min(outer))
-                .or(end)
-                .or(outer),
+            end: end.into_iter().chain(deadline::current()).min(),
             steps: 0,
             most_steps: u64::MAX,
+            stop: None,
         }
     }
 
-    /// Limits the number of steps, rounded up to the next reading of the clock.
-    pub(super) fn with_steps(mut self, steps: u64) -> Self {
+    /// Ends the search after `steps` or when `stop` is set, at the next reading of the clock.
+    pub(super) fn for_turn(mut self, steps: u64, stop: &'a AtomicBool) -> Self {
+        self.stop = Some(stop);
         self.most_steps = steps;
         self
     }
@@ -138,7 +110,7 @@ impl<'a> Budget<'a> {
         if !self.steps.is_multiple_of(STRIDE) {
             return Ok(());
         }
-        if self.bounds.stop.load(Ordering::Relaxed) {
+        if self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
             return Err(Exhausted::Stopped);
         }
         match self.end {

@@ -8,7 +8,7 @@
 use rustc_hash::FxHashSet;
 use serde::Serialize;
 
-use super::bounds::now;
+use super::bounds::{Budget, now};
 use super::plan::Plan;
 use super::search::{Found, Lookahead, search};
 use super::{Bounds, Linearizability, Partition};
@@ -52,7 +52,7 @@ pub(super) struct Failure<C> {
 }
 
 /// Why a history is not linearizable.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Explanation {
     /// Number of operations in the shortest failing prefix. It is 0 if that prefix was not
     /// computed.
@@ -102,17 +102,6 @@ impl Span {
 }
 
 impl Explanation {
-    fn empty() -> Self {
-        Self {
-            prefix: 0,
-            culprit: None,
-            order: Vec::new(),
-            states: Vec::new(),
-            open: Vec::new(),
-            cause: Vec::new(),
-        }
-    }
-
     /// The failure in one sentence.
     pub fn reason(&self) -> String {
         let Some(culprit) = &self.culprit else {
@@ -180,16 +169,16 @@ impl<M: Model> Linearizability<M> {
     pub fn explain(&self, history: &History, object: &Value) -> Explanation {
         let operations = history.operations();
         let Ok(objects) = self.objects(operations) else {
-            return Explanation::empty();
+            return Explanation::default();
         };
         let objects: CallsByObject<M::Call> =
             match objects.keys.iter().position(|key| *key == object) {
                 Some(number) => vec![objects.calls[number].clone()],
                 None if self.partition == Partition::Off => objects.calls,
-                None => return Explanation::empty(),
+                None => return Explanation::default(),
             };
         let Some(failure) = self.failure(operations, &objects) else {
-            return Explanation::empty();
+            return Explanation::default();
         };
         let span = |operation: u32| Span::of(operations, operation);
         let skipped = failure.order.len().saturating_sub(ORDER_SHOWN);
@@ -302,13 +291,8 @@ impl<M: Model> Linearizability<M> {
             return Some(decision == Decision::Linearizable);
         }
         let plan = Plan::new(&self.model, objects);
-        match search(
-            &self.model,
-            &plan,
-            Lookahead::On,
-            &self.bounds.afresh(),
-            now(),
-        ) {
+        let budget = Budget::new(&self.bounds, now());
+        match search(&self.model, &plan, Lookahead::On, budget) {
             Found::Order(_) => Some(true),
             Found::Nothing(_) => Some(false),
             Found::GaveUp(_) => None,
@@ -321,10 +305,11 @@ impl<M: Model> Linearizability<M> {
         // A search without lookahead usually reaches the last return but may take very long. A
         // search with lookahead ends sooner and may stop before the last return.
         let bounds = Bounds::generous().within(std::time::Duration::from_secs(2));
-        let mut found = search(&self.model, plan, Lookahead::Off, &bounds, now());
+        let budget = Budget::new(&bounds, now());
+        let mut found = search(&self.model, plan, Lookahead::Off, budget);
         if !matches!(found, Found::Nothing(_)) {
-            let bounds = self.bounds.afresh();
-            found = search(&self.model, plan, Lookahead::On, &bounds, now());
+            let budget = Budget::new(&self.bounds, now());
+            found = search(&self.model, plan, Lookahead::On, budget);
         }
         match found {
             Found::Nothing(stuck) if stuck.level + 1 == plan.levels() => Placed {

@@ -28,7 +28,8 @@
 
 use std::time::Duration;
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use indexmap::IndexSet;
+use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::Serialize;
 
 use super::Linearizability;
@@ -121,7 +122,7 @@ impl<M: Model> Linearizability<M> {
         let objects = objects.keys.into_iter().zip(objects.calls);
         Ok(Linearization {
             objects: objects.map(linearize_one).collect(),
-            states: states.texts,
+            states: Vec::from_iter(states.texts),
         })
     }
 
@@ -135,8 +136,8 @@ impl<M: Model> Linearizability<M> {
         // A special algorithm is faster than a search that fails.
         let decision = self.model.decide(&objects[0]);
         let bounds = match self.bounds.time {
-            Some(_) => self.bounds.afresh(),
-            None => self.bounds.afresh().within(LONGEST_SEARCH),
+            Some(_) => self.bounds.clone(),
+            None => self.bounds.clone().within(LONGEST_SEARCH),
         };
         let order = match decision {
             Some(Decision::Illegal(_)) => None,
@@ -224,8 +225,7 @@ impl<M: Model> Linearizability<M> {
 /// Texts of states, each stored once.
 #[derive(Default)]
 struct StateTexts {
-    texts: Vec<String>,
-    numbers: FxHashMap<String, usize>,
+    texts: IndexSet<String, FxBuildHasher>,
 }
 
 impl StateTexts {
@@ -234,12 +234,7 @@ impl StateTexts {
             text.truncate(end);
             text.push('…');
         }
-        if let Some(number) = self.numbers.get(&text) {
-            return *number;
-        }
-        self.texts.push(text.clone());
-        self.numbers.insert(text, self.texts.len() - 1);
-        self.texts.len() - 1
+        self.texts.insert_full(text).0
     }
 }
 

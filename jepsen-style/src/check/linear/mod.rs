@@ -46,7 +46,7 @@ pub use bounds::Bounds;
 pub use explain::Explanation;
 pub use linearization::Linearization;
 
-use self::bounds::Exhausted;
+use self::bounds::{Budget, Exhausted};
 use self::search::{Found, Lookahead};
 use super::{Checker, Report};
 use crate::deadline;
@@ -111,11 +111,6 @@ impl<M: Model> Linearizability<M> {
         self
     }
 
-    /// The model.
-    pub fn model(&self) -> &M {
-        &self.model
-    }
-
     /// Judges a history without an explanation.
     pub fn judge(&self, history: &History) -> Judgement {
         self.judge_within(history, &self.bounds)
@@ -153,8 +148,8 @@ impl<M: Model> Linearizability<M> {
         bounds: &Bounds,
     ) -> Option<Result<Order<M::Call>, Exhausted>> {
         let plan = plan::Plan::new(&self.model, objects);
-        let bounds = bounds.afresh();
-        match search::search(&self.model, &plan, Lookahead::On, &bounds, bounds::now()) {
+        let budget = Budget::new(bounds, bounds::now());
+        match search::search(&self.model, &plan, Lookahead::On, budget) {
             Found::Order(order) => Some(Ok(plan.with_calls(&order))),
             Found::Nothing(_) => None,
             Found::GaveUp(exhausted) => Some(Err(exhausted)),

@@ -1,14 +1,14 @@
 //! Judges the objects of a history on several threads. The first illegal object ends the search.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
 use super::bounds::{Bounds, Budget, Exhausted, now};
 use super::plan::Plan;
-use super::search::{Found, Lookahead, search, search_within};
+use super::search::{Found, Lookahead, search};
 use super::{Judgement, Objects, Partition};
 use crate::deadline;
 use crate::history::Value;
@@ -30,7 +30,7 @@ pub(super) fn judge<M: Model>(
         return apart;
     }
     let plan = Plan::new(model, &objects.calls);
-    match search(model, &plan, Lookahead::On, &bounds.afresh(), started) {
+    match search(model, &plan, Lookahead::On, Budget::new(bounds, started)) {
         Found::Order(_) => Judgement::Linearizable,
         Found::Nothing(_) => Judgement::Illegal {
             object: Value::Nil,
@@ -64,22 +64,22 @@ fn judge_each<M: Model>(
     bounds: &Bounds,
     started: Instant,
 ) -> Judgement {
-    let bounds = bounds.afresh();
+    let stop = AtomicBool::new(false);
     let first = (0..objects.calls.len()).map(|object| Turn {
         object,
         steps: None,
     });
     let turns = Mutex::new(first.collect());
     let threads = bounds.jobs.min(objects.calls.len());
+    let work = || take_turns(model, objects, bounds, started, &turns, &stop);
     if threads < 2 {
-        return take_turns(model, objects, &bounds, started, &turns);
+        return work();
     }
     let deadline = deadline::current();
     let verdict = Mutex::new(Judgement::Linearizable);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                let work = || take_turns(model, objects, &bounds, started, &turns);
                 let found = deadline::within(deadline, work)
                     .unwrap_or_else(|_| Judgement::Unknown(Exhausted::Time.to_string()));
                 let mut verdict = verdict.lock();
@@ -102,6 +102,7 @@ fn take_turns<M: Model>(
     bounds: &Bounds,
     started: Instant,
     turns: &Mutex<VecDeque<Turn>>,
+    stop: &AtomicBool,
 ) -> Judgement {
     let mut verdict = Judgement::Linearizable;
     let waiting = || turns.lock();
@@ -114,56 +115,44 @@ fn take_turns<M: Model>(
             Some(steps) => steps,
             None => FIRST_TURN * (calls.len() as u64 + 256),
         };
-        match judge_one(model, calls, turn, steps, bounds, started) {
-            ObjectVerdict::Linearizable => {}
-            ObjectVerdict::Illegal(reason) => {
-                bounds.stop.store(true, Ordering::Relaxed);
+        let budget = Budget::new(bounds, started).for_turn(steps, stop);
+        match judge_one(model, calls, turn, budget) {
+            Ok(Decision::Linearizable) => {}
+            Ok(Decision::Illegal(reason)) => {
+                stop.store(true, Ordering::Relaxed);
                 return Judgement::Illegal {
                     object: objects.keys[turn.object].clone(),
                     reason,
                 };
             }
-            ObjectVerdict::GaveUp(Exhausted::Stopped) => return verdict,
-            ObjectVerdict::GaveUp(Exhausted::Steps) => waiting().push_back(Turn {
+            Err(Exhausted::Stopped) => return verdict,
+            Err(Exhausted::Steps) => waiting().push_back(Turn {
                 steps: Some(steps.saturating_mul(GROWTH)),
                 ..turn
             }),
             // Another object may still be illegal, and that verdict is stronger.
-            ObjectVerdict::GaveUp(exhausted) => verdict = Judgement::Unknown(exhausted.to_string()),
+            Err(exhausted) => verdict = Judgement::Unknown(exhausted.to_string()),
         }
     }
-}
-
-enum ObjectVerdict {
-    Linearizable,
-    Illegal(String),
-    GaveUp(Exhausted),
 }
 
 fn judge_one<M: Model>(
     model: &M,
     calls: &Vec<Timed<M::Call>>,
     turn: Turn,
-    steps: u64,
-    bounds: &Bounds,
-    started: Instant,
-) -> ObjectVerdict {
+    budget: Budget<'_>,
+) -> Result<Decision, Exhausted> {
     // If the model could decide the object, it has done so in the first turn.
-    let decision = match turn.steps {
-        None => model.decide(calls),
-        Some(_) => None,
-    };
-    match decision {
-        Some(Decision::Linearizable) => return ObjectVerdict::Linearizable,
-        Some(Decision::Illegal(reason)) => return ObjectVerdict::Illegal(reason),
-        None => {}
+    if turn.steps.is_none()
+        && let Some(decision) = model.decide(calls)
+    {
+        return Ok(decision);
     }
     let plan = Plan::new(model, std::slice::from_ref(calls));
-    let budget = Budget::new(bounds, started).with_steps(steps);
-    match search_within(model, &plan, Lookahead::On, budget) {
-        Found::Order(_) => ObjectVerdict::Linearizable,
-        Found::Nothing(_) => ObjectVerdict::Illegal(String::new()),
-        Found::GaveUp(exhausted) => ObjectVerdict::GaveUp(exhausted),
+    match search(model, &plan, Lookahead::On, budget) {
+        Found::Order(_) => Ok(Decision::Linearizable),
+        Found::Nothing(_) => Ok(Decision::Illegal(String::new())),
+        Found::GaveUp(exhausted) => Err(exhausted),
     }
 }
 

@@ -44,9 +44,7 @@ pub(super) const KNOWN_OUTCOME: u32 = u32::MAX;
 
 /// Equal calls of unknown outcome. They are interchangeable, so the search uses them in the order
 /// of their invocations.
-pub(super) struct UnknownGroup {
-    pub(super) entries: Vec<u32>,
-}
+pub(super) type UnknownGroup = Vec<u32>;
 
 pub(super) struct Plan<C> {
     /// The distinct calls.
@@ -275,15 +273,13 @@ impl<C: Clone + Eq + Hash> Plan<C> {
         for number in unknown_groups {
             let entry = &mut self.entries[number as usize];
             if last != Some((entry.object, entry.call)) {
-                self.unknown_groups.push(UnknownGroup {
-                    entries: Vec::new(),
-                });
+                self.unknown_groups.push(Vec::new());
             }
             last = Some((entry.object, entry.call));
             entry.group = self.unknown_groups.len() as u32 - 1;
             let group = self.unknown_groups.last_mut().expect("pushed before");
-            entry.slot = group.entries.len() as u32;
-            group.entries.push(number);
+            entry.slot = group.len() as u32;
+            group.push(number);
         }
     }
 

@@ -17,11 +17,10 @@
 //!    never placed to make a call on another object possible.
 
 use std::collections::hash_map::Entry;
-use std::time::Instant;
 
 use rustc_hash::FxHashMap;
 
-use super::bounds::{Bounds, Budget, Exhausted};
+use super::bounds::{Budget, Exhausted};
 use super::mask::Mask;
 use super::plan::{KNOWN_OUTCOME, Plan};
 use super::states::StateTable;
@@ -39,6 +38,7 @@ pub(super) enum Found {
 }
 
 /// How far a failed search came.
+#[derive(Default)]
 pub(super) struct Stuck {
     /// The highest level that was reached.
     pub(super) level: u32,
@@ -61,17 +61,6 @@ const STATES_SHOWN: usize = 5;
 
 /// Searches with the smallest mask that holds all slots of the plan.
 pub(super) fn search<M: Model>(
-    model: &M,
-    plan: &Plan<M::Call>,
-    lookahead: Lookahead,
-    bounds: &Bounds,
-    started: Instant,
-) -> Found {
-    search_within(model, plan, lookahead, Budget::new(bounds, started))
-}
-
-/// Like [`search`], with a budget that may also limit the number of steps.
-pub(super) fn search_within<M: Model>(
     model: &M,
     plan: &Plan<M::Call>,
     lookahead: Lookahead,
@@ -162,11 +151,7 @@ impl<'a, M: Model, const W: usize> Search<'a, M, W> {
             used_sets: UsedSets::new(plan.unknown_groups.len()),
             dead_unknown: FxHashMap::default(),
             kept_sets: 0,
-            stuck: Stuck {
-                level: 0,
-                order: Vec::new(),
-                states: Vec::new(),
-            },
+            stuck: Stuck::default(),
             stuck_states: Vec::new(),
         }
     }
@@ -349,7 +334,7 @@ impl<'a, M: Model, const W: usize> Search<'a, M, W> {
         let Some(unknown) = plan.unknown_groups.get(group as usize) else {
             return NextStep::Exhausted;
         };
-        let Some(&entry) = unknown.entries.get(self.used_sets.used(group) as usize) else {
+        let Some(&entry) = unknown.get(self.used_sets.used(group) as usize) else {
             return NextStep::Blocked;
         };
         let returning = &plan.entries[plan.returning(configuration.level) as usize];
@@ -455,11 +440,7 @@ impl<'a, M: Model, const W: usize> Search<'a, M, W> {
         let returning_before = &plan.returns[configuration.level as usize..level as usize];
         returning_before.iter().copied().any(resets)
             || plan.open_writes(level).any(resets)
-            || plan
-                .unknown_groups
-                .iter()
-                .flat_map(|unknown_groups| unknown_groups.entries.iter().copied())
-                .any(resets)
+            || plan.unknown_groups.iter().flatten().copied().any(resets)
     }
 
     /// Whether a call that returns at this level or later has been placed. Its slot belongs to

@@ -124,7 +124,7 @@ impl<M: Model> Linearizability<M> {
             return Vec::new();
         }
         let until = deadline::now() + TIME;
-        let bounds = self.bounds.afresh();
+        let bounds = self.bounds.clone();
         let bounds = bounds.remembering(self.bounds.memory.min(MEMORY));
         let small = shrink(&prefix.map(as_of_end).collect(), ATTEMPTS, |smaller| {
             let judged = deadline::within(Some(until), || self.judge_within(smaller, &bounds));
