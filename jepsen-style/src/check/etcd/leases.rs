@@ -212,12 +212,9 @@ fn says_gone(call: &Call) -> bool {
 pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
     let leases = &judge.leases;
     let ttl_of = |id: &i64| leases.0.get(id).map_or(0, |life| life.ttl);
+    let promised = |id: &i64| leases.0.get(id).map_or(0, |life| life.promised(call.began));
     let may_be_gone = |id: &i64| leases.may_be_gone(*id, call.began, call.ended);
-    let result = call
-        .result
-        .as_ref()
-        .map(|(header, response)| (header, response));
-    match (&call.request, result) {
+    match (&call.request, &call.result) {
         (Request::Grant(_, ttl), Err(error)) if *ttl > TTL.1 => {
             require!(
                 error.is(Refusal("OutOfRange", "too large lease TTL")),
@@ -260,8 +257,7 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
         (Request::TimeToLive(id), Ok((_, Response::TimeToLive(left, granted, keys)))) => {
             leases.may_exist(*id, call)?;
             same("the granted seconds", &ttl_of(id), granted)?;
-            let promised = leases.0.get(id).map_or(0, |life| life.promised(call.began));
-            let least = (promised.saturating_sub(call.ended) / SECOND) as i64 - 1;
+            let least = (promised(id).saturating_sub(call.ended) / SECOND) as i64 - 1;
             // A new leader of etcd adds an election timeout.
             let most = granted + 2 * i64::from(judge.conditions.is_etcd);
             require!(
@@ -285,16 +281,12 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
                 leases.may_exist(*id, call)?;
             }
             for pair in ids.windows(2) {
-                let promised = leases
-                    .0
-                    .get(&pair[0])
-                    .map_or(0, |life| life.promised(call.began));
                 let latest = call
                     .ended
                     .saturating_add(nanoseconds(ttl_of(&pair[1])))
                     .saturating_add(AFTERMATH);
                 require!(
-                    promised <= latest || is_anonymous(&pair[1]),
+                    promised(&pair[0]) <= latest || is_anonymous(&pair[1]),
                     "it lists lease {} before lease {}, which expires earlier",
                     pair[0],
                     pair[1]

@@ -25,15 +25,11 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
         }
         _ => &[],
     };
-    let result = call
-        .result
-        .as_ref()
-        .map(|(header, response)| (*header, response));
-    match (&call.request, result) {
+    match (&call.request, &call.result) {
         (_, Err(error)) if refusals.iter().any(|refusal| error.is(*refusal)) => Ok(()),
         _ if !refusals.is_empty() => Err(format!("expected the error \"{}\"", refusals[0].1)),
         (Request::Status, Ok((header, Response::Status(leader, errors)))) => {
-            status(judge, call, header, *leader, errors)
+            status(judge, call, *header, *leader, errors)
         }
         (Request::HashKeys(asked), Ok((header, Response::Hash(hash, revision, compacted)))) => {
             same(

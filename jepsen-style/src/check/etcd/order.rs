@@ -1,6 +1,7 @@
 //! The operations on keys in the order of their revisions, with the keys of the model, for pages.
 
-use std::collections::BTreeMap;
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
 
 use super::keyspace::Keyspace;
 use super::recording::{Call, Recording};
@@ -23,13 +24,10 @@ impl Recording {
         // The write of a revision comes before the reads of that revision.
         steps.sort_by_key(|step| (step.after, step.before));
 
-        let (mut states, mut numbers) = (Vec::new(), BTreeMap::new());
+        let mut states = IndexSet::with_hasher(FxBuildHasher);
         let mut state = |keys: &Keys, revision: i64| {
             let text = describe(&judge.keys, keys, revision);
-            *numbers.entry(text).or_insert_with_key(|text| {
-                states.push(text.clone());
-                states.len() - 1
-            })
+            states.insert_full(text).0
         };
         let order = Vec::from_iter(steps.iter().map(|step| Placed {
             operation: step.operation,
@@ -44,7 +42,7 @@ impl Recording {
         };
         Linearization {
             objects: vec![all],
-            states,
+            states: Vec::from_iter(states),
         }
     }
 }

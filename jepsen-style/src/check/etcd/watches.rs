@@ -158,11 +158,8 @@ impl<'a> Stream<'a> {
         let (judge, call, header) = (self.judge, self.call, notice.header);
         same("the id of the watcher", &watcher.id, &notice.id)?;
         let synced = judge.bounds.synced(call, header, asked);
-        let (users, login) = (judge.users.during(call, synced, at), call.login.as_ref());
-        let has_right = users.may_decide(login, Need::Read(&watcher.keys), true)
-            && login.is_none_or(|login| !users.has_ended(login));
         require!(
-            has_right,
+            self.may_have_right(watcher, synced, at),
             "watcher {} was created without the right to its keys",
             watcher.id
         );
@@ -191,6 +188,14 @@ impl<'a> Stream<'a> {
         };
         self.active.insert(watcher.id, active);
         Ok(())
+    }
+
+    /// Whether the user of the stream may have had the right to the keys of `watcher` in that time.
+    fn may_have_right(&self, watcher: &Watcher, from: Time, to: Time) -> bool {
+        let users = self.judge.users.during(self.call, from, to);
+        let login = self.call.login.as_ref();
+        users.may_decide(login, Need::Read(&watcher.keys), true)
+            && login.is_none_or(|login| !users.has_ended(login))
     }
 
     /// A call before `time` in which this process refused the token that it had accepted before.
@@ -302,12 +307,8 @@ impl<'a> Stream<'a> {
         self.newest_write = self.newest_write.max(began);
         // etcd looks at the rights of a watcher only when it creates it.
         if let Some(began) = began.filter(|_| !judge.conditions.is_etcd) {
-            let users = judge.users.during(self.call, began, at);
-            let login = self.call.login.as_ref();
-            let has_right = users.may_decide(login, Need::Read(&active.watcher.keys), true)
-                && login.is_none_or(|login| !users.has_ended(login));
             require!(
-                has_right,
+                self.may_have_right(active.watcher, began, at),
                 "watcher {id} got revision {last}, which was written after it had lost its right"
             );
         }

@@ -99,10 +99,7 @@ fn added(history: &History) -> FxHashMap<&Value, Element> {
 }
 
 fn earlier(one: Option<(u32, u64)>, other: Option<(u32, u64)>) -> Option<(u32, u64)> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
-    }
+    one.into_iter().chain(other).min()
 }
 
 /// Records the elements that the reads show. Returns those that they should not show.
@@ -178,11 +175,6 @@ impl SetFull {
                 }
             }
         }
-        let counts = [
-            ("lost", lost.len()),
-            ("stale", stale.len()),
-            ("unexpected", unexpected.len()),
-        ];
         let is_strict = self.staleness == Staleness::Forbidden;
         let report = if let Some((value, read)) = unexpected.first() {
             let lines = unexpected.iter().map(|(value, read)| {
@@ -202,9 +194,9 @@ impl SetFull {
             )
             .with_evidence(lines.take(8))
         } else if !lost.is_empty() {
-            missing(history, lost, "lost")
+            missing(history, &lost, "lost")
         } else if is_strict && !stale.is_empty() {
-            missing(history, stale, "stale")
+            missing(history, &stale, "stale")
         } else if stable == 0 && stale.is_empty() {
             Report::unknown("no element was known before a read began")
         } else if never_read > 0 {
@@ -215,10 +207,10 @@ impl SetFull {
         } else {
             Report::pass()
         };
-        let report = counts
-            .into_iter()
-            .fold(report, |report, (name, count)| report.with(name, count));
         report
+            .with("lost", lost.len())
+            .with("stale", stale.len())
+            .with("unexpected", unexpected.len())
             .with("never-read", never_read)
             .with("stable", stable)
             .with("staleness", latency::summary(latencies))
@@ -231,7 +223,7 @@ fn adds(history: &History) -> impl Iterator<Item = &Operation> {
 
 /// The failure for `elements`, each with the event at which it was known. It blames the first read
 /// that misses the oldest one, and counts the elements by the node that received them.
-fn missing(history: &History, elements: Vec<(&Value, u32)>, how: &str) -> Report {
+fn missing(history: &History, elements: &[(&Value, u32)], how: &str) -> Report {
     let (oldest, known) = *elements
         .iter()
         .min_by_key(|(_, known)| *known)
@@ -248,7 +240,7 @@ fn missing(history: &History, elements: Vec<(&Value, u32)>, how: &str) -> Report
     let shown = reads()
         .filter(|read| read.precedes(wrong) && shows(read))
         .last();
-    let elements = FxHashMap::from_iter(elements);
+    let elements = FxHashMap::from_iter(elements.iter().copied());
     let added = Vec::from_iter(
         adds(history)
             .filter(|add| add.outcome != Outcome::Failed && elements.contains_key(&add.input)),
