@@ -105,6 +105,21 @@ pub struct Details {
 }
 
 impl Operation {
+    /// The open operation that `event` invokes.
+    pub(crate) fn open(event: Event, invoked: Moment) -> Self {
+        Self {
+            process: event.process,
+            function: event.function,
+            key: event.key,
+            input: event.value,
+            output: Value::Nil,
+            outcome: Outcome::Unknown,
+            invoked,
+            ended: None,
+            details: event.details,
+        }
+    }
+
     /// The moment when the operation was certainly over. `None` for an unknown outcome, because
     /// such an operation stays open for ever.
     pub fn returned(&self) -> Option<Moment> {

@@ -149,14 +149,7 @@ impl Pairing {
 
     /// Returns the history. Open operations have an unknown outcome.
     pub fn finish(self) -> History {
-        if !self.completions.is_empty() {
-            return History::new(self.operations);
-        }
-        // The operations are in the order of their invocations already.
-        History {
-            operations: self.operations,
-            story: String::new(),
-        }
+        History::new(self.operations)
     }
 
     fn invoke(&mut self, event: Event, moment: Moment) -> Result<(), PairError> {
@@ -182,17 +175,7 @@ impl Pairing {
     }
 
     fn begin(&mut self, event: Event, moment: Moment) {
-        self.operations.push(Operation {
-            process: event.process,
-            function: event.function,
-            key: event.key,
-            input: event.value,
-            output: super::Value::Nil,
-            outcome: Outcome::Unknown,
-            invoked: moment,
-            ended: None,
-            details: event.details,
-        });
+        self.operations.push(Operation::open(event, moment));
     }
 
     fn complete(

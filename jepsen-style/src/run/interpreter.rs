@@ -18,7 +18,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::history::{
-    Details, Event, EventKind, History, Operation, Outcome, PairError, Pairing, Process, Value,
+    Details, Event, EventKind, History, Moment, Operation, Outcome, PairError, Pairing, Process,
+    Value,
 };
 use crate::random::Random;
 use crate::run::client::{Client, Clients, Pending, Response};
@@ -69,30 +70,23 @@ struct Completion {
 /// The queue of completions, in the order in which they happened.
 #[derive(Default)]
 struct Queue {
-    inside: Mutex<Inside>,
-}
-
-#[derive(Default)]
-struct Inside {
     completions: VecDeque<Completion>,
     waiting: Option<Waker>,
 }
 
 impl Queue {
-    fn push(&self, completion: Completion) {
-        let mut inside = self.inside.lock();
-        inside.completions.push_back(completion);
-        if let Some(waker) = inside.waiting.take() {
+    fn push(&mut self, completion: Completion) {
+        self.completions.push_back(completion);
+        if let Some(waker) = self.waiting.take() {
             waker.wake();
         }
     }
 
-    fn poll(&self, waker: &Waker) -> Poll<Completion> {
-        let mut inside = self.inside.lock();
-        match inside.completions.pop_front() {
+    fn poll(&mut self, waker: &Waker) -> Poll<Completion> {
+        match self.completions.pop_front() {
             Some(completion) => Poll::Ready(completion),
             None => {
-                inside.waiting = Some(waker.clone());
+                self.waiting = Some(waker.clone());
                 Poll::Pending
             }
         }
@@ -114,7 +108,7 @@ struct Run<'a, R> {
     settings: &'a Settings,
     started: Duration,
     threads: Vec<Thread>,
-    completions: Arc<Queue>,
+    completions: Arc<Mutex<Queue>>,
     pairing: Pairing,
     /// The open operations. The generator receives each as a whole when it completes.
     open: BTreeMap<Process, Operation>,
@@ -225,13 +219,18 @@ impl<R: Runtime> Run<'_, R> {
             });
         };
         let event = self.event(process, EventKind::Invoke, &ask, ask.input.clone(), None);
-        self.open.insert(process, opened(&event));
+        let invoked = Moment {
+            order: 0,
+            nanoseconds: event.nanoseconds,
+        };
+        self.open
+            .insert(process, Operation::open(event.clone(), invoked));
         self.record(event)?;
         let completions = Arc::clone(&self.completions);
         self.runtime.spawn(Box::pin(async move {
             let mut client = client;
             let response = client.invoke(&ask).await;
-            completions.push(Completion {
+            completions.lock().push(Completion {
                 thread: number,
                 client,
                 ask,
@@ -322,7 +321,7 @@ impl<R: Runtime> Run<'_, R> {
         let mut timer: Option<Pending<'static, ()>> =
             until.map(|until| self.runtime.sleep(until.saturating_sub(self.now())));
         poll_fn(|context| {
-            if let Poll::Ready(completion) = self.completions.poll(context.waker()) {
+            if let Poll::Ready(completion) = self.completions.lock().poll(context.waker()) {
                 return Poll::Ready(Some(completion));
             }
             match timer.as_mut().map(|timer| Pin::new(timer).poll(context)) {
@@ -331,22 +330,5 @@ impl<R: Runtime> Run<'_, R> {
             }
         })
         .await
-    }
-}
-
-fn opened(event: &Event) -> Operation {
-    Operation {
-        process: event.process,
-        function: event.function.clone(),
-        key: event.key.clone(),
-        input: event.value.clone(),
-        output: Value::Nil,
-        outcome: Outcome::Unknown,
-        invoked: crate::history::Moment {
-            order: 0,
-            nanoseconds: event.nanoseconds,
-        },
-        ended: None,
-        details: None,
     }
 }

@@ -300,17 +300,11 @@ impl<'a> Cursor<'a> {
             .rest()
             .get(..4)
             .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
-        let Some(digits) = digits else {
+        if digits.is_none() {
             return Err(self.unexpected("four hexadecimal digits"));
-        };
-        let number = digits.iter().fold(0, |number, digit| {
-            number * 16
-                + char::from(*digit)
-                    .to_digit(16)
-                    .expect("a hexadecimal digit")
-        });
+        }
         self.advance(4);
-        Ok(number)
+        Ok(u32::from_str_radix(self.since(self.at - 4), 16).expect("four hexadecimal digits"))
     }
 
     /// Adds line and column to an error. The text starts with line `first_line`.

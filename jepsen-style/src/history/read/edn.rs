@@ -97,13 +97,13 @@ impl Reader {
     fn field(&mut self, cursor: &mut Cursor<'_>, fields: &mut Fields) -> Parsed<()> {
         let name = if cursor.peek() == Some(b':') {
             cursor.advance(1);
-            NameOfField::Slice(token(cursor))
+            token(cursor)
         } else {
-            NameOfField::Owned(any(cursor, &mut self.names)?.to_string())
+            &any(cursor, &mut self.names)?.to_string()
         };
         blank(cursor, &mut self.names)?;
         let at = cursor.at();
-        let field = Field::of_name(name.as_str());
+        let field = Field::of_name(name);
         if let (Some(field @ (Field::Kind | Field::Function)), Some(b':')) = (field, cursor.peek())
         {
             fields.once(cursor, at, field)?;
@@ -122,23 +122,7 @@ impl Reader {
         }
         let value = any(cursor, &mut self.names)?;
         let events = self.pairing.events();
-        let name = name.as_str();
         fields.set(cursor, Member { name, at, value }, &mut self.names, events)
-    }
-}
-
-/// The name of a field, nearly always a slice of the text.
-enum NameOfField<'a> {
-    Slice(&'a str),
-    Owned(String),
-}
-
-impl NameOfField<'_> {
-    fn as_str(&self) -> &str {
-        match self {
-            Self::Slice(slice) => slice,
-            Self::Owned(owned) => owned,
-        }
     }
 }
 

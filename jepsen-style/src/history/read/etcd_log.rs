@@ -17,10 +17,10 @@
 use std::io::BufRead;
 
 use super::ReadError;
-use super::cursor::{Cursor, MemoryBudget, Names, Parsed};
+use super::cursor::{Cursor, Names, Parsed};
 use super::edn_grammar::{value_alone, value_first};
 use super::limits::Limits;
-use super::lines::Lines;
+use super::lines::parse_lines;
 use crate::history::{Details, Event, EventKind, History, Pairing, Process, Value};
 
 /// The two kinds of lines.
@@ -37,19 +37,12 @@ pub(super) fn read(
 ) -> Result<History, ReadError> {
     let mut names = Names::default();
     let mut pairing = Pairing::default();
-    let mut lines = Lines::new(input, limits);
-    let mut memory = MemoryBudget::of(limits.memory);
-    while let Some((number, line)) = lines.next()? {
-        let mut cursor = Cursor::new(line, memory);
-        let mut whole = || {
-            if let Some(event) = event(&mut cursor, &mut names, dialect)? {
-                cursor.pair(&mut pairing, event, 0)?;
-            }
-            Ok(())
-        };
-        whole().map_err(|problem: Box<_>| cursor.error(*problem, number))?;
-        memory = cursor.memory();
-    }
+    parse_lines(input, limits, |cursor, _| {
+        match event(cursor, &mut names, dialect)? {
+            Some(event) => cursor.pair(&mut pairing, event, 0),
+            None => Ok(()),
+        }
+    })?;
     Ok(pairing.finish())
 }
 

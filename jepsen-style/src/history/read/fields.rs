@@ -86,7 +86,7 @@ impl Fields {
             Field::Key => self.key = value,
             Field::Value => self.value = value,
             Field::Time => self.time(cursor, at, &value)?,
-            Field::Error => self.error(cursor, value)?,
+            Field::Error => self.details(cursor)?.error = value,
             Field::Node => self.details(cursor)?.node = value,
             // An index that equals the position of the event says nothing new.
             Field::Index if value == Value::Integer(events.into()) => {}
@@ -173,11 +173,6 @@ impl Fields {
                 ));
             }
         };
-        Ok(())
-    }
-
-    pub(super) fn error(&mut self, cursor: &mut Cursor<'_>, value: Value) -> Parsed<()> {
-        self.details(cursor)?.error = value;
         Ok(())
     }
 

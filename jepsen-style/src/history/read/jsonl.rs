@@ -19,22 +19,14 @@ use super::cursor::{Cursor, MemoryBudget, Names, Parsed};
 use super::fields::Fields;
 use super::json;
 use super::limits::{Limits, Pace};
-use super::lines::Lines;
+use super::lines::parse_lines;
 use super::processes::Processes;
 use crate::history::{Event, History, Pairing, Value};
 
 /// Reads the recording line by line, so its text is never in memory as a whole.
 pub(super) fn read(input: impl BufRead, limits: Limits) -> Result<History, ReadError> {
     let mut reader = Reader::default();
-    let mut lines = Lines::new(input, limits);
-    let mut memory = MemoryBudget::of(limits.memory);
-    while let Some((number, line)) = lines.next()? {
-        let mut cursor = Cursor::new(line, memory);
-        reader
-            .line(&mut cursor, number)
-            .map_err(|problem| cursor.error(*problem, number))?;
-        memory = cursor.memory();
-    }
+    parse_lines(input, limits, |cursor, number| reader.line(cursor, number))?;
     Ok(reader.pairing.finish().with_story(reader.story))
 }
 

@@ -4,11 +4,34 @@ use std::io::{BufRead, Read};
 
 use memchr::memchr;
 
-use super::cursor::{Fault, ReadError, text};
+use super::cursor::{Cursor, Fault, MemoryBudget, Parsed, ReadError, text};
 use super::limits::{Limits, Pace};
 
+/// Calls `parse` for each line with its number. All lines share one budget of memory.
+pub(super) fn parse_lines(
+    input: impl BufRead,
+    limits: Limits,
+    mut parse: impl FnMut(&mut Cursor<'_>, usize) -> Parsed<()>,
+) -> Result<(), ReadError> {
+    let mut lines = Lines {
+        input,
+        limits,
+        pace: Pace::default(),
+        given: 0,
+        line: Vec::new(),
+        number: 0,
+    };
+    let mut memory = MemoryBudget::of(limits.memory);
+    while let Some((number, line)) = lines.next()? {
+        let mut cursor = Cursor::new(line, memory);
+        parse(&mut cursor, number).map_err(|problem| cursor.error(*problem, number))?;
+        memory = cursor.memory();
+    }
+    Ok(())
+}
+
 /// Returns lines up to the limit, and holds one at a time.
-pub(super) struct Lines<R> {
+struct Lines<R> {
     input: R,
     limits: Limits,
     pace: Pace,
@@ -20,20 +43,9 @@ pub(super) struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    pub(super) fn new(input: R, limits: Limits) -> Self {
-        Self {
-            input,
-            limits,
-            pace: Pace::default(),
-            given: 0,
-            line: Vec::new(),
-            number: 0,
-        }
-    }
-
     /// Returns the next line without its end, and its number, starting at 1. Returns `None` after
     /// the last line.
-    pub(super) fn next(&mut self) -> Result<Option<(usize, &str)>, ReadError> {
+    fn next(&mut self) -> Result<Option<(usize, &str)>, ReadError> {
         self.input.consume(std::mem::take(&mut self.given));
         self.number += 1;
         let number = self.number;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::history::{Name, Value};
+use crate::history::Value;
 use crate::run::generator::Ask;
 
 /// The nodes of a fault. The nemesis chooses them and records its choice.
@@ -202,6 +202,14 @@ impl Target {
 }
 
 impl Shape {
+    pub(super) const ALL: [Self; 5] = [
+        Self::Split,
+        Self::Mute,
+        Self::Deaf,
+        Self::Ring,
+        Self::Bridge,
+    ];
+
     fn value(self) -> Value {
         let word = match self {
             Self::Split => "split",
@@ -214,20 +222,7 @@ impl Shape {
     }
 
     fn of(value: &Value) -> Option<Self> {
-        let shapes = [
-            Self::Split,
-            Self::Mute,
-            Self::Deaf,
-            Self::Ring,
-            Self::Bridge,
-        ];
-        shapes.into_iter().find(|shape| shape.value() == *value)
-    }
-}
-
-impl From<&Fault> for Name {
-    fn from(fault: &Fault) -> Self {
-        Self::from(fault.name())
+        Self::ALL.into_iter().find(|shape| shape.value() == *value)
     }
 }
 

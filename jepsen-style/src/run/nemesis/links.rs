@@ -52,13 +52,13 @@ pub struct Links {
     shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// The process of each node that runs.
     processes: Vec<Option<u32>>,
@@ -80,18 +80,9 @@ impl Links {
             let problem = "links can only be cut on Linux, which tells who has made a connection";
             return Err(io::Error::new(io::ErrorKind::Unsupported, problem));
         }
-        let shared = Arc::new(Shared {
-            state: Mutex::new(State {
-                processes: Vec::new(),
-                cut: BTreeSet::new(),
-                waiting: 0,
-                is_over: false,
-            }),
-            changed: Condvar::new(),
-        });
         let mut links = Self {
             relays: Vec::new(),
-            shared,
+            shared: Arc::default(),
         };
         for (node, address) in addresses.into_iter().enumerate() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

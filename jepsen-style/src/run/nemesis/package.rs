@@ -22,15 +22,8 @@ impl Package {
 
     /// Network partitions of every shape.
     pub fn partitions(every: Duration) -> Self {
-        let shapes = [
-            Shape::Split,
-            Shape::Mute,
-            Shape::Deaf,
-            Shape::Ring,
-            Shape::Bridge,
-        ];
         let targets = [Target::One, Target::Minority, Target::Leader];
-        let cuts = shapes.into_iter().flat_map(|shape| {
+        let cuts = Shape::ALL.into_iter().flat_map(|shape| {
             targets
                 .clone()
                 .map(|target| Fault::Partition(shape, target))
@@ -57,42 +50,15 @@ impl Package {
         Self::new(every, skews.to_vec(), vec![Fault::ResetClock])
     }
 
-    /// Disks that are slow, full or broken, on a minority of nodes.
-    pub fn disks(every: Duration) -> Self {
-        let slow = Fault::SlowDisk(Target::Minority, Duration::from_millis(100));
-        let faults = vec![
-            slow,
-            Fault::FailDisk(Target::One),
-            Fault::FillDisk(Target::One),
-        ];
-        Self::new(every, faults, vec![Fault::HealDisk, Fault::Start])
-    }
-
-    /// Nodes that join and leave.
-    pub fn members(every: Duration) -> Self {
-        let faults = vec![
-            Fault::AddMember,
-            Fault::RemoveMember(Target::One),
-            Fault::MoveLeader,
-        ];
-        Self::new(every, faults, Vec::new())
-    }
-
     /// An endless schedule: a random fault, its end, and the next fault.
     pub fn schedule(&self) -> Box<dyn Generator> {
         let (faults, end) = (self.faults.clone(), self.end.clone());
         let mut ending: Vec<Fault> = Vec::new();
-        let mut is_on = false;
         let drawn = from_fn(move |context| {
             if let Some(fault) = ending.pop() {
                 return Some(fault.ask());
             }
-            if is_on && !end.is_empty() {
-                is_on = false;
-                ending = end.iter().rev().cloned().collect();
-                return ending.pop().map(|fault| fault.ask());
-            }
-            is_on = true;
+            ending.extend(end.iter().rev().cloned());
             context.random.among(&faults).map(Fault::ask)
         });
         Box::new(stagger(self.every, drawn.by_nemesis()))
