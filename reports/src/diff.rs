@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use crate::document::{Operations, RunDocument};
+use crate::run::RunReport;
 use crate::soak::SoakDocument;
 
 /// The differences between two runs, the earliest first; empty if the runs are equal.
@@ -27,27 +28,21 @@ pub fn runs(one: &RunDocument, other: &RunDocument) -> Vec<String> {
         .into_iter()
         .map(|(at, said)| format!("{:.6} s: {said}", at as f64 / 1e6))
         .collect();
-    let facts = [
-        ("scenario", [&one.run.scenario, &other.run.scenario]),
-        ("world", [&one.run.world, &other.run.world]),
-        ("options", [&one.run.options, &other.run.options]),
-        ("digest", [&one.run.trace_digest, &other.run.trace_digest]),
-    ];
-    let facts = facts.into_iter().filter(|(_, [one, other])| one != other);
-    lines.extend(facts.map(|(name, [one, other])| format!("{name}: {one} and {other}")));
-    for (name, [one, other]) in [
-        ("seed", [one.run.seed, other.run.seed]),
-        ("events", [one.run.trace_events, other.run.trace_events]),
-    ] {
+    let facts = |run: &RunReport| {
+        [
+            ("scenario", run.scenario.clone()),
+            ("world", run.world.clone()),
+            ("options", run.options.clone()),
+            ("digest", run.trace_digest.clone()),
+            ("seed", run.seed.to_string()),
+            ("events", run.trace_events.to_string()),
+            ("verdict", run.verdict.to_string()),
+        ]
+    };
+    for ((name, one), (_, other)) in facts(&one.run).into_iter().zip(facts(&other.run)) {
         if one != other {
             lines.push(format!("{name}: {one} and {other}"));
         }
-    }
-    if one.run.verdict != other.run.verdict {
-        lines.push(format!(
-            "verdict: {} and {}",
-            one.run.verdict, other.run.verdict
-        ));
     }
     lines
 }
@@ -128,10 +123,7 @@ pub fn soaks(one: &SoakDocument, other: &SoakDocument) -> Vec<String> {
             Some(_) => {}
         }
     }
-    let never = |soak: &SoakDocument| -> Vec<String> {
-        soak.never().into_iter().map(str::to_owned).collect()
-    };
-    let (silent, now) = (never(one), never(other));
+    let (silent, now) = (one.never(), other.never());
     let fresh = now.iter().filter(|name| !silent.contains(name));
     lines.extend(fresh.map(|name| format!("no longer strikes: {name}")));
     lines

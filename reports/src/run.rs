@@ -115,6 +115,13 @@ impl Counts {
     }
 }
 
+impl std::fmt::Display for Counts {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (ok, failed, unknown) = (self.ok, self.failed, self.unknown);
+        write!(formatter, "{ok} ok, {failed} failed, {unknown} unknown")
+    }
+}
+
 impl std::ops::AddAssign for Counts {
     fn add_assign(&mut self, other: Self) {
         self.ok += other.ok;

@@ -5,23 +5,18 @@ use std::collections::BTreeMap;
 use quorate_jepsen_style::check::Verdict;
 
 use crate::document::{Clock, Part, RunDocument};
-use crate::run::{Counts, RunReport};
+use crate::run::RunReport;
 
 /// The run as text for a terminal. Unless the run passed, the last line is the command that repeats
 /// it.
 #[must_use]
 pub fn page(report: &RunReport) -> String {
-    let Counts {
-        ok,
-        failed,
-        unknown,
-    } = report.operations;
     let simulated = match report.simulated_seconds {
         0.0 => String::new(),
         seconds => format!("{seconds:.3} simulated seconds, "),
     };
     let mut lines = vec![
-        format!("operations: {ok} ok, {failed} failed, {unknown} unknown"),
+        format!("operations: {}", report.operations),
         format!("faults fired: {}", list(&report.faults)),
         format!("events of nodes: {}", list(&report.recoveries)),
         format!(

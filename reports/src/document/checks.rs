@@ -39,7 +39,7 @@ impl Check {
         let wrong = wrong(history, report);
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let timed = |time: Option<Duration>| time.filter(|_| window.has_clock()).map(micros);
-        let ended = wrong.map(|wrong| window.time(wrong.ended.unwrap_or(wrong.invoked)));
+        let ended = wrong.map(|wrong| window.time(wrong.end()));
         let asked = wrong.and_then(|wrong| wrong.details.as_ref());
         let asked = asked.map(|details| &details.node);
         let asked = asked.filter(|node| !node.is_nil()).map(plain);
@@ -89,8 +89,7 @@ pub(super) fn first<'a>(history: &History, report: &'a Report) -> (Option<&'a st
 /// When a failure was certain.
 fn certain(history: &History, report: &Report) -> Option<Duration> {
     let ended = || {
-        let wrong = wrong(history, report)?;
-        let ended = wrong.ended.unwrap_or(wrong.invoked);
+        let ended = wrong(history, report)?.end();
         Some(Duration::from_nanos(ended.nanoseconds))
     };
     report.origin.until.or(report.origin.at).or_else(ended)

@@ -134,11 +134,8 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         at: check.at,
         until: check.until,
         node: check.node,
-        allowed: Vec::new(),
-        answered: String::new(),
-        evidence: Vec::new(),
-        marked: Vec::new(),
         lines: check.lines,
+        ..Finding::default()
     };
     let Some(culprit) = culprit(report) else {
         let transactions = report.details.get("transactions");
@@ -165,17 +162,16 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         finding.evidence.extend(listed.into_iter().chain(blamed));
         return Some(finding);
     };
-    let mut add = |place: Option<usize>, part: Part| {
-        let number = place.and_then(|place| window.number(place));
-        let item = number.map(|operation| EvidenceItem::new(operation, part));
-        finding.evidence.extend(item);
+    let mut add = |places: &[usize], part: Part| {
+        let numbers = places.iter().filter_map(|place| window.number(*place));
+        let items = numbers.map(|operation| EvidenceItem::new(operation, part));
+        finding.evidence.extend(items);
     };
     if let Some(wrong) = wrong_read(history, culprit) {
-        add(wrong.written_by, Part::Wrote);
-        add(wrong.replaced_by, Part::Replaced);
-        add(Some(culprit), Part::Wrong);
-        let open = wrong.open.iter().take(MOST);
-        open.for_each(|place| add(Some(*place), Part::Open));
+        add(wrong.written_by.as_slice(), Part::Wrote);
+        add(wrong.replaced_by.as_slice(), Part::Replaced);
+        add(&[culprit], Part::Wrong);
+        add(&wrong.open[..wrong.open.len().min(MOST)], Part::Open);
         finding.sentence = sentence(history, culprit, &wrong);
         finding.allowed = wrong.allowed.iter().map(|value| shown(value)).collect();
         finding.answered = shown(&wrong.answered);
@@ -194,18 +190,13 @@ pub(super) fn find(history: &History, report: &Report, window: &Window) -> Optio
         places
     };
     if !spans("cause").is_empty() {
-        spans("cause")
-            .iter()
-            .for_each(|place| add(Some(*place), Part::Against));
-        add(Some(culprit), Part::Wrong);
+        add(&spans("cause"), Part::Against);
+        add(&[culprit], Part::Wrong);
         return Some(finding);
     }
-    let (before, open) = (spans("order"), spans("open"));
-    before
-        .iter()
-        .for_each(|place| add(Some(*place), Part::Before));
-    add(Some(culprit), Part::Wrong);
-    open.iter().for_each(|place| add(Some(*place), Part::Open));
+    add(&spans("order"), Part::Before);
+    add(&[culprit], Part::Wrong);
+    add(&spans("open"), Part::Open);
     Some(finding)
 }
 

@@ -108,22 +108,6 @@ pub struct Operations {
 }
 
 impl Operations {
-    /// No operations, and no clients.
-    pub const NONE: Self = Self {
-        left_out: 0,
-        rows: Vec::new(),
-        nodes: Vec::new(),
-        functions: Vec::new(),
-        process: Vec::new(),
-        node: Vec::new(),
-        function: Vec::new(),
-        called: Vec::new(),
-        took: Vec::new(),
-        outcome: Vec::new(),
-        asked: Vec::new(),
-        answered: Vec::new(),
-    };
-
     /// The operations of `history` that `window` keeps.
     #[must_use]
     pub fn of(history: &History, window: &Window) -> Self {

@@ -76,13 +76,13 @@ pub(super) fn wrong_read(history: &History, place: usize) -> Option<WrongRead> {
     let operations = history.operations();
     let read = operations.get(place)?;
     let returned = read.returned()?.order;
-    let mut before = operations.iter().filter(|other| {
+    let before = operations.iter().enumerate().filter(|(_, other)| {
         other.process != Process::Nemesis
             && other.outcome != Outcome::Failed
             && other.invoked.order < returned
     });
     // An append or a delete makes values that no write shows.
-    if !before.all(is_understood) {
+    if !before.clone().all(|(_, other)| is_understood(other)) {
         return None;
     }
     for (key, answered) in effects(read).reads {
@@ -91,41 +91,32 @@ pub(super) fn wrong_read(history: &History, place: usize) -> Option<WrongRead> {
             writes.rfind(|(wrote, _)| *wrote == key).map(|pair| pair.1)
         };
         let mut writes: Vec<(usize, &Operation, String)> = Vec::new();
-        for (number, other) in operations.iter().enumerate() {
-            let counts = number != place
-                && other.process != Process::Nemesis
-                && other.outcome != Outcome::Failed
-                && other.invoked.order < returned;
-            if counts && let Some(value) = written(other) {
+        for (number, other) in before.clone() {
+            if number != place
+                && let Some(value) = written(other)
+            {
                 writes.push((number, other, value));
             }
         }
         // A write that ended before the last of these began cannot be read any more.
         let over = writes.iter().filter(|(_, write, _)| write.precedes(read));
-        let last_begun = over
-            .clone()
-            .map(|(_, write, _)| write.invoked.order)
-            .max()
-            .unwrap_or(0);
+        let replaced_by = over.max_by_key(|(_, write, _)| write.invoked.order);
+        let last_begun = replaced_by.map_or(0, |(_, write, _)| write.invoked.order);
         let possible = |write: &Operation| {
             write
                 .returned()
                 .is_none_or(|moment| moment.order > last_begun)
         };
-        let candidates: Vec<_> = writes
-            .iter()
-            .filter(|(_, write, _)| possible(write))
-            .collect();
         // The acknowledged value comes first, then the values of open writes.
         let mut allowed: Vec<&str> = Vec::new();
-        if over.clone().next().is_none() {
+        if replaced_by.is_none() {
             allowed.push("");
         }
-        let (open, acknowledged): (Vec<_>, Vec<_>) = candidates
+        let (open, acknowledged): (Vec<_>, Vec<_>) = writes
             .iter()
-            .copied()
+            .filter(|(_, write, _)| possible(write))
             .partition(|(_, write, _)| !write.precedes(read));
-        for (_, _, value) in acknowledged.into_iter().chain(open) {
+        for (_, _, value) in acknowledged.iter().chain(&open) {
             if !allowed.contains(&value.as_str()) {
                 allowed.push(value);
             }
@@ -133,19 +124,13 @@ pub(super) fn wrong_read(history: &History, place: usize) -> Option<WrongRead> {
         if allowed.contains(&answered.as_str()) {
             continue;
         }
-        let replaced_by = over.clone().max_by_key(|(_, write, _)| write.invoked.order);
         return Some(WrongRead {
             written_by: writes
                 .iter()
                 .rfind(|(_, _, value)| *value == answered)
                 .map(|write| write.0),
             replaced_by: replaced_by.map(|write| write.0),
-            open: candidates
-                .iter()
-                .copied()
-                .filter(|(_, write, _)| !write.precedes(read))
-                .map(|write| write.0)
-                .collect(),
+            open: open.iter().map(|write| write.0).collect(),
             allowed: allowed.into_iter().map(str::to_owned).collect(),
             key,
             answered,

@@ -40,10 +40,8 @@ pub fn plain(value: &Value) -> String {
 #[must_use]
 pub fn asked(operation: &Operation) -> String {
     let (key, input) = (plain(&operation.key), &operation.input);
-    if let Some(said) =
-        etcd_words::request(operation.function.as_str(), input).map(|said| clean(&said))
-    {
-        return said;
+    if let Some(said) = etcd_words::request(operation.function.as_str(), input) {
+        return clean(&said);
     }
     if let Some(steps) = steps(input) {
         let said = steps.iter().map(|(function, key, value)| match value {
@@ -52,13 +50,11 @@ pub fn asked(operation: &Operation) -> String {
         });
         return said.collect::<Vec<_>>().join(", ");
     }
+    let said = pair(operation, input).unwrap_or_else(|| plain(input));
     match (key.is_empty(), input.is_nil()) {
         (_, true) => key,
-        (true, false) => pair(operation, input).unwrap_or_else(|| plain(input)),
-        (false, false) => {
-            let said = pair(operation, input).unwrap_or_else(|| plain(input));
-            format!("{key} = {said}")
-        }
+        (true, false) => said,
+        (false, false) => format!("{key} = {said}"),
     }
 }
 
@@ -102,9 +98,8 @@ pub fn answered(operation: &Operation) -> String {
         .input
         .get("request")
         .and_then(|_| etcd_words::response(output))
-        .map(|said| clean(&said))
     {
-        return said;
+        return clean(&said);
     }
     if let Some(steps) = steps(output) {
         let reads = steps.iter().filter(|(function, ..)| *function == "read");

@@ -100,9 +100,9 @@ impl Axis {
 
 /// The evidence of a failure; `None` where nothing failed.
 pub(super) fn evidence(document: &RunDocument) -> Option<Evidence<'_>> {
-    const NONE: &Operations = &Operations::NONE;
+    let none = Operations::default();
     let finding = document.finding.as_ref()?;
-    let operations = document.operations.as_ref().unwrap_or(NONE);
+    let operations = document.operations.as_ref().unwrap_or(&none);
     let spans: Vec<(u64, u64)> = finding
         .evidence
         .iter()
@@ -285,17 +285,19 @@ fn names(part: Part) -> (&'static str, &'static str) {
 /// A row for each node that led for a part of the axis.
 fn leaders(document: &RunDocument, axis: &Axis) -> Vec<Row> {
     let nodes = document.nodes.iter().flatten();
-    let mut rows: Vec<Row> = nodes
-        .filter_map(|node| leader(document, node, axis))
-        .collect();
-    match rows.first_mut() {
-        Some(row) => row.group = "Who led",
-        None => rows.push(Row {
-            group: "Who led",
-            who: "nobody".to_owned(),
+    let rows = nodes.filter_map(|node| leader(document, node, axis));
+    grouped(rows.collect(), "Who led", "nobody")
+}
+
+/// Puts `rows` under the heading `group`. An empty group gets one row that says `none`.
+fn grouped(mut rows: Vec<Row>, group: &'static str, none: &str) -> Vec<Row> {
+    if rows.is_empty() {
+        rows.push(Row {
+            who: none.to_owned(),
             ..Row::default()
-        }),
+        });
     }
+    rows[0].group = group;
     rows
 }
 
@@ -328,26 +330,16 @@ fn leader(document: &RunDocument, node: &Node, axis: &Axis) -> Option<Row> {
 /// A row for each fault that was active in a part of the axis.
 fn faults(document: &RunDocument, axis: &Axis) -> Vec<Row> {
     let faults = document.faults.iter().flatten();
-    let mut rows: Vec<Row> = faults
-        .filter_map(|fault| {
-            let to = fault.to.unwrap_or(document.end);
-            let bar = axis.bar(fault.from, to, "fault", String::new())?;
-            Some(Row {
-                who: "fault".to_owned(),
-                what: fault.what.clone(),
-                time: times(document, fault.from, Some(to)),
-                bars: vec![bar],
-                ..Row::default()
-            })
-        })
-        .collect();
-    match rows.first_mut() {
-        Some(row) => row.group = "Faults at that time",
-        None => rows.push(Row {
-            group: "Faults at that time",
-            who: "none".to_owned(),
+    let rows = faults.filter_map(|fault| {
+        let to = fault.to.unwrap_or(document.end);
+        let bar = axis.bar(fault.from, to, "fault", String::new())?;
+        Some(Row {
+            who: "fault".to_owned(),
+            what: fault.what.clone(),
+            time: times(document, fault.from, Some(to)),
+            bars: vec![bar],
             ..Row::default()
-        }),
-    }
-    rows
+        })
+    });
+    grouped(rows.collect(), "Faults at that time", "none")
 }

@@ -10,7 +10,7 @@ use super::log::{Log, log};
 use super::sequence::{Sequence, sequence};
 use super::{CSS, PageError, pack, policy, whereabouts};
 use crate::document::{Check, Clock, RunDocument};
-use crate::run::{Counts, RunReport};
+use crate::run::RunReport;
 
 const SCRIPT: &str = include_str!("../../templates/run.js");
 
@@ -94,17 +94,12 @@ pub(super) const fn title(verdict: Verdict) -> &'static str {
 }
 
 fn headline(document: &RunDocument) -> String {
-    let RunReport {
-        verdict,
-        reason,
-        operations: Counts { ok, .. },
-        ..
-    } = &document.run;
-    let said = match (&document.finding, verdict) {
+    let run = &document.run;
+    let said = match (&document.finding, run.verdict) {
         (Some(finding), _) if !finding.sentence.is_empty() => finding.sentence.clone(),
-        (_, Verdict::Pass) => format!("no wrong response among {ok}"),
-        _ if reason.is_empty() => "no reason was recorded".to_owned(),
-        _ => crate::document::words::clean(reason),
+        (_, Verdict::Pass) => format!("no wrong response among {}", run.operations.ok),
+        _ if run.reason.is_empty() => "no reason was recorded".to_owned(),
+        _ => crate::document::words::clean(&run.reason),
     };
     // The list of checks has the whole reason.
     let said = said.split(". ").next().unwrap_or_default();
@@ -140,11 +135,6 @@ const fn plain(verdict: Verdict) -> &'static str {
 
 fn facts(document: &RunDocument) -> Vec<(&'static str, String)> {
     let run = &document.run;
-    let Counts {
-        ok,
-        failed,
-        unknown,
-    } = run.operations;
     let mut facts = vec![("scenario", run.scenario.clone())];
     if !run.world.is_empty() {
         facts.push(("seed", run.seed.to_string()));
@@ -156,10 +146,7 @@ fn facts(document: &RunDocument) -> Vec<(&'static str, String)> {
     if run.cpu_seconds > 0.0 {
         facts.push(("CPU", format!("{:.2} s", run.cpu_seconds)));
     }
-    facts.push((
-        "operations",
-        format!("{ok} ok, {failed} failed, {unknown} unknown"),
-    ));
+    facts.push(("operations", run.operations.to_string()));
     if let Some(operations) = &document.operations
         && operations.left_out > 0
     {

@@ -1,6 +1,5 @@
 //! Reads and judges one file.
 
-use std::fmt;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -17,20 +16,14 @@ use crate::models::Judged;
 use crate::progress::Progress;
 
 /// Why a file has no verdict.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
     /// The file could not be opened.
+    #[error("cannot be opened: {0}")]
     Unopened(std::io::Error),
     /// The file is not a valid recording.
+    #[error(transparent)]
     Unread(ReadError),
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unopened(error) => write!(formatter, "cannot be opened: {error}"),
-            Self::Unread(error) => error.fmt(formatter),
-        }
-    }
 }
 
 /// The verdict on a file.
@@ -80,12 +73,7 @@ pub(crate) fn judge(
 
 /// The history of a file, or the reason why its verdict is unknown.
 fn read(plan: &Plan, file: &Path, progress: &Progress) -> Result<Result<History, Report>, Problem> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a command of its own, on a real disk"
-    )]
-    let opened = File::open(file);
-    let opened = opened.map_err(Problem::Unopened)?;
+    let opened = File::open(file).map_err(Problem::Unopened)?;
     let size = opened.metadata().map_or(0, |metadata| metadata.len());
     let input = BufReader::with_capacity(1 << 20, progress.reading(opened, size));
     let history = match read_within(input, plan.format, plan.limits) {

@@ -1,5 +1,10 @@
 //! The `check` command judges recorded histories: `check --model cas-register run/*.jsonl`.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a command of its own, on a real disk and a real clock"
+)]
+
 mod args;
 mod judge;
 mod models;

@@ -17,7 +17,7 @@ pub(crate) fn run(plan: &Plan) -> Exit {
     let mut worst = Exit::Pass;
     progress::shown(plan.files.len(), plan.timeout, |progress| {
         for file in &plan.files {
-            let started = now();
+            let started = Instant::now();
             progress.begin(file, started);
             forget_peak();
             // A time limit that overflows the clock is no limit.
@@ -59,10 +59,6 @@ fn save(path: &Path, verdicts: &Verdicts) -> Result<(), String> {
         return Ok(());
     };
     let page = page::run(document).map_err(|error| error.to_string())?;
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a command of its own, on a real disk"
-    )]
     std::fs::write(path, page).map_err(|error| error.to_string())
 }
 
@@ -110,13 +106,9 @@ fn print(
             writeln!(out, "{line}")
         }
         (Output::Json, Err(error)) => {
-            let place = match error {
-                Problem::Unopened(_) => None,
-                Problem::Unread(error) => Some((error.line, error.column)),
-            };
-            let problem = match error {
-                Problem::Unopened(_) => error.to_string(),
-                Problem::Unread(error) => error.problem.clone(),
+            let (problem, place) = match error {
+                Problem::Unopened(_) => (error.to_string(), None),
+                Problem::Unread(error) => (error.problem.clone(), Some((error.line, error.column))),
             };
             let line = json!({
                 "file": file.display().to_string(),
@@ -140,32 +132,16 @@ fn print(
 /// Resets the peak of resident memory, so that [`peak_memory`] is about one file. Some systems do
 /// not support this. There the peak is that of the whole process.
 fn forget_peak() {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a request to the system in the form of a file"
-    )]
     let _ = std::fs::write("/proc/self/clear_refs", "5");
 }
 
 /// The peak of resident memory in bytes since [`forget_peak`], if the system reports it. It
 /// includes the program itself, and memory of earlier files that was not returned.
 fn peak_memory() -> Option<u64> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a response of the system in the form of a file"
-    )]
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:"))?;
     let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kilobytes * 1024)
-}
-
-fn now() -> Instant {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a command of its own, on a real clock"
-    )]
-    Instant::now()
 }
