@@ -22,23 +22,16 @@ pub enum DiskImpairment {
 
 impl DiskImpairment {
     pub(super) fn inject<W: World + ?Sized>(&self, world: &mut W, lasts: Duration) -> Outcome {
-        let (host, name) = match self {
-            Self::Slow(host, _) => (*host, "disk-slow"),
-            Self::Stalled(host) => (*host, "disk-stalled"),
-            Self::Full(host, _) => (*host, "disk-full"),
-            Self::Errors(host, _) => (*host, "disk-errors"),
-        };
-        let (outcome, begun) = match self {
-            Self::Slow(_, speed) => world.begin_disk_impairment(host, Impairment::Slow(*speed)),
-            Self::Full(_, left) => match world.stored(host) {
-                Ok(stored) => world.begin_disk_impairment(host, Impairment::Full(stored + left)),
-                Err(outcome) => (outcome, None),
+        let (host, name, impairment) = match *self {
+            Self::Slow(host, speed) => (host, "disk-slow", Impairment::Slow(speed)),
+            Self::Stalled(host) => (host, "disk-stalled", Impairment::Stalled),
+            Self::Full(host, left) => match world.stored(host) {
+                Ok(stored) => (host, "disk-full", Impairment::Full(stored + left)),
+                Err(outcome) => return outcome,
             },
-            Self::Errors(_, faults) => {
-                world.begin_disk_impairment(host, Impairment::Errors(*faults))
-            }
-            Self::Stalled(_) => world.begin_disk_impairment(host, Impairment::Stalled),
+            Self::Errors(host, faults) => (host, "disk-errors", Impairment::Errors(faults)),
         };
+        let (outcome, begun) = world.begin_disk_impairment(host, impairment);
         if let Some(begun) = begun {
             world.later(lasts, Later::EndDiskImpairment(host, begun));
             // The end of an impairment names its number.

@@ -28,12 +28,7 @@ pub struct Schedule {
     rng: SmallRng,
     nodes: Vec<HostId>,
     atlas: Atlas,
-    kinds: Vec<(Kind, u32)>,
-    every: Duration,
-    lasts: Duration,
-    drift_per_million: i32,
-    /// Over how many failure domains the machines are spread.
-    domains: u16,
+    options: FaultOptions,
     /// Whether nothing was drawn yet.
     first: bool,
 }
@@ -101,11 +96,7 @@ impl Schedule {
             rng: seed.labelled("schedule").rng(),
             nodes: nodes.to_vec(),
             atlas: Atlas::new(&nodes[..members], seed),
-            kinds: options.faults,
-            every: options.fault_every,
-            lasts: options.fault_lasts,
-            drift_per_million: options.drift_per_million,
-            domains: options.domains,
+            options,
             first: true,
         }
     }
@@ -172,8 +163,8 @@ impl Schedule {
             rng: Seed::new(variant.into()).labelled("variant").rng(),
             on,
             machines: &self.nodes,
-            domains: self.domains,
-            drift_per_million: self.drift_per_million,
+            domains: self.options.domains,
+            drift_per_million: self.options.drift_per_million,
         };
         details.fault(kind)
     }
@@ -194,11 +185,12 @@ impl Iterator for Schedule {
     type Item = Planned;
 
     fn next(&mut self) -> Option<Planned> {
-        let (kind, _) = *self
-            .kinds
+        let kinds = &self.options.faults;
+        let (kind, _) = *kinds
             .choose_weighted(&mut self.rng, |(_, weight)| *weight)
             .ok()?;
-        let (mut after, lasts) = (self.time(self.every), self.time(self.lasts));
+        let mut after = self.time(self.options.fault_every);
+        let lasts = self.time(self.options.fault_lasts);
         if std::mem::take(&mut self.first) {
             after = after.min(FIRST);
         }
