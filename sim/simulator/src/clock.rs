@@ -50,17 +50,8 @@ pub struct ClockError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClockImpairmentId(u64);
 
-impl ClockImpairmentId {
-    /// The impairment of this number. A world gives each impairment of a machine's clocks another
-    /// number.
-    #[must_use]
-    pub const fn new(number: u64) -> Self {
-        Self(number)
-    }
-}
-
 /// The clocks of one machine.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct MachineClock {
     /// The monotonic clock when its rate last changed, and how long the world had run then.
     shown: Duration,
@@ -70,7 +61,6 @@ pub struct MachineClock {
     /// By how many millionths both clocks run too fast while there is no impairment.
     own_drift: i32,
     wall_offset_millis: i64,
-    strobe: Option<Strobe>,
     /// The present impairments, each with its start time. Impairments add up, and each ends on its
     /// own.
     impairments: BTreeMap<ClockImpairmentId, (Duration, ClockImpairment)>,
@@ -80,20 +70,8 @@ pub struct MachineClock {
 impl MachineClock {
     /// Clocks that are right.
     #[must_use]
-    pub const fn new() -> Self {
-        Self {
-            shown: Duration::ZERO,
-            at: Duration::ZERO,
-            built: ClockError {
-                millis: 0,
-                per_million: 0,
-            },
-            own_drift: 0,
-            wall_offset_millis: 0,
-            strobe: None,
-            impairments: BTreeMap::new(),
-            begun: 0,
-        }
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Sets the lasting error. This is for a machine that has not been started yet.
@@ -150,8 +128,7 @@ impl MachineClock {
                 ClockImpairment::Strobe(strobe) => strobed(strobe),
                 ClockImpairment::Drift(_) | ClockImpairment::Jump(_) => 0,
             });
-        let own = self.strobe.as_ref().map_or(0, strobed);
-        let offset = self.wall_offset_millis + own + impairments.sum::<i64>();
+        let offset = self.wall_offset_millis + impairments.sum::<i64>();
         let monotonic =
             i64::try_from(self.now(elapsed).since_start().as_millis()).unwrap_or(i64::MAX / 2);
         WallTime::from_millis(u64::try_from(EPOCH_MILLIS + monotonic + offset).unwrap_or(0))
@@ -218,11 +195,6 @@ impl MachineClock {
         self.wall_offset_millis += millis;
     }
 
-    /// Begins or ends strobing of the wall clock.
-    pub fn strobe_wall(&mut self, strobe: Option<Strobe>) {
-        self.strobe = strobe;
-    }
-
     /// Ends all impairments. Wall time and the rate are then wrong only by the lasting error. The
     /// monotonic clock keeps what it has gained or lost.
     pub fn heal(&mut self, elapsed: Duration) {
@@ -232,13 +204,6 @@ impl MachineClock {
         let ahead = i128::try_from(self.shown.as_millis()).unwrap_or(0)
             - i128::try_from(elapsed.as_millis()).unwrap_or(0);
         self.wall_offset_millis = self.built.millis + i64::try_from(-ahead).unwrap_or(0);
-        self.strobe = None;
-    }
-}
-
-impl Default for MachineClock {
-    fn default() -> Self {
-        Self::new()
     }
 }
 
@@ -342,10 +307,11 @@ mod tests {
         let right = clock.wall(secs(10)).millis();
         clock.bump_wall(-3_600_000);
         assert_eq!(clock.wall(secs(10)).millis(), right - 3_600_000);
-        clock.strobe_wall(Some(Strobe {
+        let strobe = Strobe {
             period: secs(1),
             millis: 500,
-        }));
+        };
+        clock.begin(secs(10), ClockImpairment::Strobe(strobe));
         assert_eq!(
             clock.wall(secs(11)).millis() - clock.wall(secs(10)).millis(),
             1500

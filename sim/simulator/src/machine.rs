@@ -237,9 +237,7 @@ impl Machine {
     /// the trace.
     pub fn count(&self, deed: &'static str, detail: String, elapsed: Duration) {
         *self.deeds.lock().entry(deed).or_default() += 1;
-        let place = Place::Host(self.id);
-        self.trace
-            .record(elapsed, place, deed, Detail::Text(detail));
+        self.record(elapsed, deed, Detail::Text(detail));
     }
 
     /// How often each action was [counted](Self::count).
@@ -259,7 +257,7 @@ impl Machine {
         let Some(effect) = self.points().pass_point(point, elapsed) else {
             return is_held.then_some(PointEffect::Yield);
         };
-        self.note(point, effect, elapsed);
+        self.record(elapsed, point, Detail::Text(effect.to_string()));
         if let PointEffect::Crash(_) = effect {
             self.disk.cut_power();
         }
@@ -271,22 +269,20 @@ impl Machine {
         self.trips(event_name(point), elapsed);
         let fails = self.points().fails(point, elapsed);
         if fails {
-            self.note(point, PointEffect::Fail, elapsed);
+            self.record(elapsed, point, Detail::Text(PointEffect::Fail.to_string()));
         }
         fails
     }
 
-    fn note(&self, point: &'static str, effect: PointEffect, elapsed: Duration) {
-        let detail = Detail::Text(effect.to_string());
+    fn record(&self, elapsed: Duration, kind: &'static str, detail: Detail) {
         self.trace
-            .record(elapsed, Place::Host(self.id), point, detail);
+            .record(elapsed, Place::Host(self.id), kind, detail);
     }
 
     /// Hands an event of the program to the observer, and then to the trace.
     pub(crate) fn observe(&self, elapsed: Duration, event: &dyn Any) {
         if let Some((kind, detail)) = self.observer.observe(elapsed, self.id, event) {
-            self.trace
-                .record(elapsed, Place::Host(self.id), kind, detail);
+            self.record(elapsed, kind, detail);
             self.trips(kind, elapsed);
         }
     }
@@ -324,12 +320,7 @@ impl Machine {
             .or_else(|| payload.downcast_ref::<&str>().copied())
             .unwrap_or("no message")
             .to_owned();
-        self.trace.record(
-            elapsed,
-            Place::Host(self.id),
-            "panic",
-            Detail::Text(text.clone()),
-        );
+        self.record(elapsed, "panic", Detail::Text(text.clone()));
         self.panics.lock().push(text);
         self.first_panic.lock().get_or_insert(elapsed);
     }

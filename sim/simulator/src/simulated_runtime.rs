@@ -21,7 +21,9 @@ use crate::clock::MachineClock;
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::net::Network;
-use crate::process::{Abort, EngineTime, Process, ProcessTask, current, shown_by, with_current};
+use crate::process::{
+    EngineTime, Process, ProcessTask, TaskControl, current, shown_by, with_current,
+};
 
 /// A shorter wait is added to the next one, because engines wait for at least a millisecond.
 const SHORTEST_WAIT: Duration = Duration::from_micros(500);
@@ -76,10 +78,7 @@ impl<E: Engine> Runtime for SimulatedRuntime<E> {
         if !over {
             E::spawn(task);
         }
-        Box::new(SimulatedTask {
-            result: control.result,
-            abort: control.abort,
-        })
+        Box::new(control)
     }
 
     fn random(&self) -> u64 {
@@ -238,13 +237,7 @@ impl<E: Engine> Future for SimulatedSleep<E> {
     }
 }
 
-/// A handle on a simulated task.
-struct SimulatedTask {
-    result: oneshot::Receiver<Result<(), TaskEnd>>,
-    abort: Arc<Abort>,
-}
-
-impl Future for SimulatedTask {
+impl Future for TaskControl {
     type Output = Result<(), TaskEnd>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -255,7 +248,7 @@ impl Future for SimulatedTask {
     }
 }
 
-impl TaskHandle for SimulatedTask {
+impl TaskHandle for TaskControl {
     fn abort(&self) {
         self.abort.ask();
     }

@@ -16,14 +16,6 @@ use crate::seed::Seed;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessorImpairmentId(u64);
 
-impl ProcessorImpairmentId {
-    /// The slowness of this number. A world gives each slowness of a machine another number.
-    #[must_use]
-    pub const fn new(number: u64) -> Self {
-        Self(number)
-    }
-}
-
 /// How slow a processor is, and how many polls have come late.
 #[derive(Debug)]
 pub(crate) struct Slowness {

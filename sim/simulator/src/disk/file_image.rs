@@ -43,14 +43,16 @@ type Latent = BTreeMap<usize, Vec<u8>>;
 /// A change that a crash may make again.
 #[derive(Debug)]
 enum Redo {
-    Write {
-        offset: usize,
-        bytes: Vec<u8>,
-        heals: BTreeSet<usize>,
-    },
-    Resize {
-        length: usize,
-    },
+    Write(Written),
+    Resize { length: usize },
+}
+
+/// The bytes of a write, and the sectors that it repairs on the device.
+#[derive(Debug)]
+struct Written {
+    offset: usize,
+    bytes: Vec<u8>,
+    heals: BTreeSet<usize>,
 }
 
 /// One file.
@@ -164,36 +166,19 @@ impl FileImage {
             CrashMode::Sectors | CrashMode::Torn => redo.len(),
         };
         casualties.lost += redo.len() - survivors;
+        let is_partial = matches!(mode, CrashMode::Sectors | CrashMode::Torn);
         for change in redo.into_iter().take(survivors) {
-            match (mode, change) {
-                (
-                    CrashMode::Sectors | CrashMode::Torn,
-                    Redo::Write {
-                        offset,
-                        bytes,
-                        heals,
-                    },
-                ) => {
-                    let written = (offset, &bytes[..], &heals);
-                    self.write_some_sectors(written, mode, rng, &mut casualties);
+            match change {
+                Redo::Write(written) if is_partial => {
+                    self.write_some_sectors(&written, mode, rng, &mut casualties);
                 }
-                (CrashMode::Sectors | CrashMode::Torn, Redo::Resize { .. })
-                    if rng.random_bool(0.5) =>
-                {
-                    casualties.lost += 1;
+                Redo::Write(written) => {
+                    self.latent
+                        .retain(|sector, _| !written.heals.contains(sector));
+                    put(&mut self.content, written.offset, &written.bytes);
                 }
-                (
-                    _,
-                    Redo::Write {
-                        offset,
-                        bytes,
-                        heals,
-                    },
-                ) => {
-                    self.latent.retain(|sector, _| !heals.contains(sector));
-                    put(&mut self.content, offset, &bytes);
-                }
-                (_, Redo::Resize { length }) => {
+                Redo::Resize { .. } if is_partial && rng.random_bool(0.5) => casualties.lost += 1,
+                Redo::Resize { length } => {
                     self.latent.split_off(&length.div_ceil(SECTOR));
                     self.content.resize(length, 0);
                 }
@@ -216,11 +201,11 @@ impl FileImage {
                     length_before,
                     healed,
                 } => {
-                    redo.push(Redo::Write {
+                    redo.push(Redo::Write(Written {
                         offset,
                         bytes: self.content[offset..offset + length].to_vec(),
                         heals: healed.keys().copied().collect(),
-                    });
+                    }));
                     self.latent.extend(healed);
                     put(&mut self.content, offset, &before);
                     self.content.truncate(length_before);
@@ -248,11 +233,12 @@ impl FileImage {
     /// first bytes.
     fn write_some_sectors(
         &mut self,
-        (offset, bytes, heals): (usize, &[u8], &BTreeSet<usize>),
+        written: &Written,
         mode: CrashMode,
         rng: &mut SmallRng,
         casualties: &mut Casualties,
     ) {
+        let (offset, bytes) = (written.offset, &written.bytes);
         let mut from = 0;
         while from < bytes.len() {
             let at = offset + from;
@@ -269,7 +255,7 @@ impl FileImage {
                 match self.latent.get_mut(&sector) {
                     // The rest of the sector stays as the device has it.
                     Some(held) if torn => put(held, at % SECTOR, &bytes[from..from + kept]),
-                    Some(_) if heals.contains(&sector) => drop(self.latent.remove(&sector)),
+                    Some(_) if written.heals.contains(&sector) => drop(self.latent.remove(&sector)),
                     _ => {}
                 }
                 put(&mut self.content, at, &bytes[from..from + kept]);

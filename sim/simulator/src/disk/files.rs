@@ -77,12 +77,7 @@ impl Disk for Mount {
             let Some(inode) = state.image.find(path) else {
                 return Ok(None);
             };
-            let length = state
-                .image
-                .file(inode)
-                .ok_or(Failure::Missing)?
-                .content()
-                .len();
+            let length = state.image.length(inode).ok_or(Failure::Missing)?;
             let mut bytes = vec![0; length];
             state.read(generation, inode, 0, &mut bytes)?;
             Ok(Some(bytes))

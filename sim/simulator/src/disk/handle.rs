@@ -95,12 +95,7 @@ impl Handle {
     pub(super) fn length(&self) -> Result<usize, Failure> {
         let state = self.disk.state.lock();
         state.alive(self.generation)?;
-        Ok(state
-            .image
-            .file(self.inode)
-            .ok_or(Failure::Missing)?
-            .content()
-            .len())
+        state.image.length(self.inode).ok_or(Failure::Missing)
     }
 }
 

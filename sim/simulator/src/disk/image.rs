@@ -76,6 +76,11 @@ impl Image {
         self.files.get(&inode)
     }
 
+    /// The length of a file as the running process sees it.
+    pub(super) fn length(&self, inode: Inode) -> Option<usize> {
+        self.file(inode).map(|file| file.content().len())
+    }
+
     /// Whether the file has a name for which `wanted` is true.
     pub(super) fn is_named(&self, inode: Inode, wanted: impl Fn(&str) -> bool) -> bool {
         let mut names = self.names.iter();

@@ -113,37 +113,29 @@ impl Disk {
         self.inner.power.set_outages(outages);
     }
 
+    fn alter<T>(&self, change: impl FnOnce(&mut Condition) -> T) -> T {
+        self.inner.state.lock().alter(change)
+    }
+
     /// Begins an impairment. Other impairments continue.
     #[must_use]
     pub fn begin(&self, impairment: Impairment) -> ImpairmentId {
-        self.inner
-            .state
-            .lock()
-            .alter(|condition| condition.begin(impairment))
+        self.alter(|condition| condition.begin(impairment))
     }
 
     /// Ends one impairment, and no other. Nothing happens if a heal has ended it already.
     pub fn end(&self, impairment: ImpairmentId) {
-        self.inner
-            .state
-            .lock()
-            .alter(|condition| condition.end(impairment));
+        self.alter(|condition| condition.end(impairment));
     }
 
     /// Sets how often operations go wrong, until a heal.
     pub fn set_faults(&self, faults: DiskFaults) {
-        self.inner
-            .state
-            .lock()
-            .alter(|condition| condition.faults = faults);
+        self.alter(|condition| condition.faults = faults);
     }
 
     /// Sets how long operations take while nothing is wrong.
     pub fn set_speed(&self, speed: DiskSpeed) {
-        self.inner
-            .state
-            .lock()
-            .alter(|condition| condition.speed = speed);
+        self.alter(|condition| condition.speed = speed);
     }
 
     /// How many bytes are stored.
@@ -154,10 +146,7 @@ impl Disk {
 
     /// Sets how many bytes fit, until a heal. Without a number there is no limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.inner
-            .state
-            .lock()
-            .alter(|condition| condition.capacity = bytes);
+        self.alter(|condition| condition.capacity = bytes);
     }
 
     /// Delays the next operation by `time`.

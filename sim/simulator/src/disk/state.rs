@@ -325,10 +325,7 @@ impl State {
             return Landing::Lost;
         }
         if misdirected_write.fires(&mut self.rng) {
-            let sectors = self
-                .image
-                .file(inode)
-                .map_or(0, |file| file.content().len() / SECTOR);
+            let sectors = self.image.length(inode).unwrap_or(0) / SECTOR;
             let needed = length.div_ceil(SECTOR);
             if sectors > needed {
                 self.count(DiskFault::MisdirectedWrite);
@@ -343,10 +340,7 @@ impl State {
         let Some(capacity) = self.capacity else {
             return Ok(());
         };
-        let length = self
-            .image
-            .file(inode)
-            .map_or(0, |file| file.content().len());
+        let length = self.image.length(inode).unwrap_or(0);
         let growth = end.saturating_sub(length) as u64;
         if growth > 0 && self.image.used() + growth > capacity {
             self.count(DiskFault::OutOfSpace);

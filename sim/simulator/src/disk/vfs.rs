@@ -58,8 +58,7 @@ impl Vfs for DiskVfs {
     fn find(&self, path: &str) -> Result<Option<usize>, VfsError> {
         let disk = self.disk()?;
         let image = &disk.state.lock().image;
-        let file = image.find(path).and_then(|inode| image.file(inode));
-        Ok(file.map(|file| file.content().len()))
+        Ok(image.find(path).and_then(|inode| image.length(inode)))
     }
 
     fn sleep(&self, time: Duration) {

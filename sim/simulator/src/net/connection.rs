@@ -206,6 +206,11 @@ impl Connection {
         self.hosts[side.index()]
     }
 
+    /// The sender and the receiver of what this side writes.
+    pub(super) fn link_from(&self, side: Side) -> (HostId, HostId) {
+        (self.host(side), self.host(side.peer()))
+    }
+
     /// The sides that are on this machine. Both are, if the machine is connected to itself.
     pub(super) fn sides_on(&self, host: HostId) -> impl Iterator<Item = Side> {
         [Side::Dialler, Side::Acceptor]

@@ -195,11 +195,7 @@ impl Network {
 
     /// Silences the connections of a machine that has lost its power.
     pub fn power_lost(&self, host: HostId) {
-        for connection in self.of(host) {
-            connection
-                .sides_on(host)
-                .for_each(|side| connection.lose(side));
-        }
+        self.for_each_end(host, Connection::lose);
         self.forget_half_made(host);
     }
 
@@ -212,20 +208,14 @@ impl Network {
 
     /// A machine has its power again. It resets peers that still send to its former process.
     pub fn power_back(&self, host: HostId, now: Duration) {
-        for connection in self.of(host) {
-            connection
-                .sides_on(host)
-                .for_each(|side| connection.respond(side, now));
-        }
+        self.for_each_end(host, |connection, side| connection.respond(side, now));
     }
 
     /// Closes the connections of a machine whose process has ended, as its kernel does.
     pub fn process_ended(&self, host: HostId, now: Duration) {
-        for connection in self.of(host) {
-            connection
-                .sides_on(host)
-                .for_each(|side| connection.close(side, now, Duration::ZERO));
-        }
+        self.for_each_end(host, |connection, side| {
+            connection.close(side, now, Duration::ZERO);
+        });
         self.forget_half_made(host);
     }
 
@@ -247,6 +237,15 @@ impl Network {
         connections
     }
 
+    /// Acts on each end of a connection that is on this machine.
+    fn for_each_end(&self, host: HostId, act: impl Fn(&Connection, Side)) {
+        for connection in self.of(host) {
+            for side in connection.sides_on(host) {
+                act(&connection, side);
+            }
+        }
+    }
+
     fn between(&self, one: HostId, other: HostId) -> Vec<Arc<Connection>> {
         let mut connections = self.of(one);
         connections.retain(|connection| connection.sides_on(other).next().is_some());
@@ -264,7 +263,7 @@ impl Network {
 
     /// Whether nothing reaches `side` now. If so, `waker` is called when the rules change.
     fn is_closed_to(&self, connection: &Connection, side: Side, waker: &Waker) -> bool {
-        let (from, to) = (connection.host(side.peer()), connection.host(side));
+        let (from, to) = connection.link_from(side.peer());
         let mut inner = self.lock();
         if inner.rules.is_forgotten(from, to) {
             connection.silence();
@@ -284,7 +283,7 @@ impl Network {
         now: Duration,
         wake_after: WakeAfter,
     ) {
-        let (from, to) = (connection.host(side), connection.host(side.peer()));
+        let (from, to) = connection.link_from(side);
         let mut inner = self.lock();
         inner.carried.messages += 1;
         inner.carried.bytes += bytes.len() as u64;
@@ -300,11 +299,8 @@ impl Network {
     }
 
     fn shut(&self, connection: &Connection, side: Side, now: Duration) {
-        connection.shut(
-            side,
-            now,
-            self.delay(connection.host(side), connection.host(side.peer())),
-        );
+        let (from, to) = connection.link_from(side);
+        connection.shut(side, now, self.delay(from, to));
     }
 
     fn closed(&self, connection: &Connection, side: Side, now: Duration) {

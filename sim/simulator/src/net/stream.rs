@@ -79,10 +79,7 @@ impl<S: Unpin, T: Time> AsyncRead for LinkStream<S, T> {
                 Readable::Nothing => return Poll::Pending,
                 Readable::NotBefore(due) => ready!(this.poll_until(due, context)),
                 Readable::Bytes(length) => {
-                    let (from, to) = (
-                        this.connection.host(this.side.peer()),
-                        this.connection.host(this.side),
-                    );
+                    let (from, to) = this.connection.link_from(this.side.peer());
                     this.network.trace().record(
                         now,
                         Place::Link(from, to),

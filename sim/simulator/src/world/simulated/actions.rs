@@ -47,8 +47,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
         self.observer.process_started(host);
         self.network.power_back(host, now);
         self.network.machine_changed();
-        self.trace
-            .record(now, Place::Host(host), "start", Detail::Number(0));
+        self.record(Place::Host(host), "start", Detail::Number(0));
         self.scheduler.restart(host);
         Outcome::Installed
     }
@@ -69,13 +68,10 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
 
     fn kill(&mut self, host: HostId) -> Outcome {
         let now = self.now();
-        let Some(plugged) = self.machines.get_mut(&host) else {
-            return Outcome::Skipped("no such machine");
-        };
-        if plugged.running.is_none() {
-            return Outcome::Skipped("is down");
+        match self.running(host) {
+            Ok(machine) => machine.disk().end_process(),
+            Err(outcome) => return outcome,
         }
-        plugged.machine.disk().end_process();
         self.count(Place::Host(host), "kill", String::new());
         self.network.process_ended(host, now);
         self.drop_process(host);
@@ -96,7 +92,6 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
     }
 
     fn resume(&mut self, host: HostId) -> Outcome {
-        let now = self.now();
         let Some(plugged) = self.machines.get_mut(&host) else {
             return Outcome::Skipped("no such machine");
         };
@@ -104,8 +99,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
             return Outcome::Skipped("is not paused");
         }
         plugged.machine.resume();
-        self.trace
-            .record(now, Place::Host(host), "resume", Detail::Number(0));
+        self.record(Place::Host(host), "resume", Detail::Number(0));
         Outcome::Installed
     }
 
@@ -143,19 +137,13 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
         };
         // A rule is counted when it strikes, not when it is made.
         let detail = Detail::Text(format!("{rules:?}"));
-        self.trace
-            .record(self.now(), Place::World, first.effect.name(), detail);
+        self.record(Place::World, first.effect.name(), detail);
         (Outcome::Installed, self.network.add(rules))
     }
 
     fn mend(&mut self, rules: &[RuleId]) -> Outcome {
         self.network.remove(rules);
-        self.trace.record(
-            self.now(),
-            Place::World,
-            "mend",
-            Detail::Number(rules.len() as u64),
-        );
+        self.record(Place::World, "mend", Detail::Number(rules.len() as u64));
         Outcome::Installed
     }
 
@@ -173,8 +161,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
             plugged.machine.heal_processor();
             plugged.machine.resume();
         }
-        self.trace
-            .record(now, Place::World, "heal", Detail::Number(0));
+        self.record(Place::World, "heal", Detail::Number(0));
         Outcome::Installed
     }
 
@@ -197,8 +184,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
         };
         let (time, name) = (self.now(), fault);
         self.moments.note(Moment { time, host, name });
-        self.trace
-            .record(self.now(), place, fault, Detail::Text(detail));
+        self.record(place, fault, Detail::Text(detail));
     }
 
     fn light_fuse(&mut self, host: HostId, operations: u64, dark: Duration) -> Outcome {
@@ -269,8 +255,7 @@ impl<E: Engine, O: Observer> World for SimulatedWorld<E, O> {
         }
         // The disk counts the bits itself.
         let detail = Detail::Text(format!("{bits} bits of {file}"));
-        self.trace
-            .record(self.now(), Place::Host(host), "bit-rot", detail);
+        self.record(Place::Host(host), "bit-rot", detail);
         Outcome::Installed
     }
 

@@ -377,15 +377,12 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
     /// The messages of all panics, each with its machine.
     #[must_use]
     pub fn panics(&self) -> Vec<(HostId, String)> {
-        let of = |plugged: &Plugged| {
-            plugged
-                .machine
-                .panics()
-                .into_iter()
-                .map(|text| (plugged.machine.id(), text))
-                .collect::<Vec<_>>()
-        };
-        self.machines.values().flat_map(of).collect()
+        let mut all = Vec::new();
+        for (host, plugged) in &self.machines {
+            let panics = plugged.machine.panics();
+            all.extend(panics.into_iter().map(|text| (*host, text)));
+        }
+        all
     }
 
     /// A machine that is plugged in, or the outcome of an action that has no target.
@@ -422,9 +419,11 @@ impl<E: Engine, O: Observer> SimulatedWorld<E, O> {
     /// Writes the end of a fault to the trace. The entry names the impairment, as the entry of its
     /// beginning does.
     fn note_end(&self, host: HostId, kind: &'static str, impairment: String) {
-        let place = Place::Host(host);
-        self.trace
-            .record(self.now(), place, kind, Detail::Text(impairment));
+        self.record(Place::Host(host), kind, Detail::Text(impairment));
+    }
+
+    fn record(&self, place: Place, kind: &'static str, detail: Detail) {
+        self.trace.record(self.now(), place, kind, detail);
     }
 
     fn step(&mut self) {
