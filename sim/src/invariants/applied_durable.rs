@@ -10,10 +10,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct AppliedDurable;
 
 impl Invariant for AppliedDurable {
-    fn name(&self) -> &'static str {
-        "applied behind durable"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::Applied { last: applied, .. } = seen.event else {
             return Ok(());

@@ -10,10 +10,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct AppliedForward;
 
 impl Invariant for AppliedForward {
-    fn name(&self) -> &'static str {
-        "applied in order"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let before = seen.ledger.standing(seen.host).applied;
         let (after, forward) = match seen.event {

@@ -16,10 +16,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct CommittedOnQuorum;
 
 impl Invariant for CommittedOnQuorum {
-    fn name(&self) -> &'static str {
-        "committed on a quorum"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let Event::Applied { last: entry, .. } = seen.event else {
             return Ok(());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate::event::Event;
 
-use super::{Invariant, Seen, Violation, forget_oldest};
+use super::{Invariant, Seen, Violation, forget_oldest, neighbours};
 
 /// Checks that an index has one entry.
 #[derive(Debug, Default)]
@@ -17,10 +17,6 @@ pub(super) struct CommittedStays {
 }
 
 impl Invariant for CommittedStays {
-    fn name(&self) -> &'static str {
-        "committed stays"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let (Event::Applied { last, .. } | Event::Installed { last }) = seen.event else {
             return Ok(());
@@ -45,30 +41,15 @@ impl CommittedStays {
     /// Whether terms fall along the log at this entry. A neighbour can thus reveal a wrong entry
     /// even if that entry's index was reported only once.
     fn falls(&self, index: u64, term: u64) -> bool {
-        let higher_below = self
-            .terms
-            .range(..index)
-            .next_back()
-            .is_some_and(|(_, below)| *below > term);
-        let lower_above = self
-            .terms
-            .range(index + 1..)
-            .next()
-            .is_some_and(|(_, above)| *above < term);
-        higher_below || lower_above
+        let [below, above] = neighbours(&self.terms, index);
+        below.is_some_and(|below| below > term) || above.is_some_and(|above| above < term)
     }
 
     /// The reported term of this index, or of the nearest one.
     fn expected(&self, index: u64, term: u64) -> u64 {
         let told = self.terms.get(&index).copied().filter(|told| *told != term);
-        let neighbour = || {
-            self.terms
-                .range(index + 1..)
-                .next()
-                .or_else(|| self.terms.range(..index).next_back())
-        };
-        told.or_else(|| neighbour().map(|(_, term)| *term))
-            .unwrap_or(term)
+        let [below, above] = neighbours(&self.terms, index);
+        told.or(above).or(below).unwrap_or(term)
     }
 }
 

@@ -10,10 +10,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct CurrentTable;
 
 impl Invariant for CurrentTable {
-    fn name(&self) -> &'static str {
-        "current table"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let Event::Planned { term } = *seen.event else {
             return Ok(());

@@ -12,10 +12,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct KeptPromise;
 
 impl Invariant for KeptPromise {
-    fn name(&self) -> &'static str {
-        "kept promise"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let Event::LogOpened { vote, last, .. } = seen.event else {
             return Ok(());

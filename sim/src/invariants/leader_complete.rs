@@ -10,10 +10,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct LeaderComplete;
 
 impl Invariant for LeaderComplete {
-    fn name(&self) -> &'static str {
-        "leader completeness"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::Led { term } = seen.event else {
             return Ok(());

@@ -57,10 +57,6 @@ impl LeaseLives {
 }
 
 impl Invariant for LeaseLives {
-    fn name(&self) -> &'static str {
-        "lease lives"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::Led { term } => {

@@ -20,10 +20,6 @@ pub(super) struct LogMatching {
 }
 
 impl Invariant for LogMatching {
-    fn name(&self) -> &'static str {
-        "log matching"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let Event::LogFlushed {
             last,

@@ -67,17 +67,21 @@ mod states_equal;
 mod token_once;
 mod violation;
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate::event::Event;
+use quorate_simulator::observer::Observer;
+use tracing::level_filters::LevelFilter;
 
 pub use self::ledger::{Configuration, Ledger, Standing};
 pub use self::violation::{EntryId, Violation};
 
 use crate::host::HostId;
+use crate::trace::Detail;
 
 /// An event of a node, with what was known before.
 #[derive(Debug)]
@@ -93,10 +97,7 @@ pub struct Seen<'a> {
 }
 
 /// A property, with the memory that the check needs.
-pub trait Invariant: Send {
-    /// The name in findings.
-    fn name(&self) -> &'static str;
-
+pub trait Invariant: Debug + Send {
     /// Checks one more event.
     ///
     /// # Errors
@@ -112,6 +113,13 @@ fn forget_oldest<T>(by_index: &mut BTreeMap<u64, T>) {
     while by_index.len() > REMEMBERED {
         by_index.pop_first();
     }
+}
+
+/// What is remembered for the nearest index below this one, and for the nearest above it.
+fn neighbours<T: Copy>(by_index: &BTreeMap<u64, T>, index: u64) -> [Option<T>; 2] {
+    let below = by_index.range(..index).next_back();
+    let above = by_index.range(index + 1..).next();
+    [below, above].map(|found| found.map(|(_, value)| *value))
 }
 
 /// All invariants, without any memory yet.
@@ -168,10 +176,9 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// Hands the events of all nodes to the invariants. All clones are the same observer.
-#[derive(Clone)]
+/// Hands the events of all nodes to the invariants.
 pub struct InvariantObserver {
-    inner: Arc<Mutex<Inner>>,
+    inner: Mutex<Inner>,
 }
 
 struct Inner {
@@ -195,7 +202,7 @@ impl InvariantObserver {
             inherited: 0,
         };
         Self {
-            inner: Arc::new(Mutex::new(inner)),
+            inner: Mutex::new(inner),
         }
     }
 
@@ -205,22 +212,6 @@ impl InvariantObserver {
         let mut inner = self.inner.lock();
         inner.inherited = inherited;
         (inner.ledger, inner.invariants) = (Ledger::default(), all());
-    }
-
-    /// A process starts on a machine.
-    pub fn begin(&self, host: HostId) {
-        self.inner.lock().ledger.begin(host);
-    }
-
-    /// The disk of a machine was replaced, so nothing is expected of it any more.
-    pub fn forget(&self, host: HostId) {
-        self.inner.lock().ledger.forget(host);
-    }
-
-    /// The disk of a machine may hold anything from here on, until it is replaced. Its data has to
-    /// be on other disks.
-    pub fn excuse(&self, host: HostId) {
-        self.inner.lock().ledger.excuse(host);
     }
 
     /// Hands an event of a node to the invariants.
@@ -262,17 +253,13 @@ impl InvariantObserver {
     /// majorities then, and the cluster survives fewer failures than it reports.
     #[must_use]
     pub fn is_joint(&self) -> bool {
-        let inner = self.inner.lock();
-        let newest = inner.ledger.configuration(u64::MAX);
-        newest.is_some_and(Configuration::is_joint)
+        self.configuration().is_some_and(|newest| newest.is_joint())
     }
 
     /// Whether the newest configuration that a node has applied has a quorum without these members.
     #[must_use]
     pub fn survives(&self, lost: &BTreeSet<u64>) -> bool {
-        let inner = self.inner.lock();
-        let newest = inner.ledger.configuration(u64::MAX);
-        newest.is_some_and(|configuration| configuration.survives(lost))
+        self.configuration().is_some_and(|it| it.survives(lost))
     }
 
     /// The newest configuration that a node has applied.
@@ -306,6 +293,49 @@ impl InvariantObserver {
     }
 }
 
+impl Observer for InvariantObserver {
+    fn observe(
+        &self,
+        time: Duration,
+        host: HostId,
+        event: &dyn Any,
+    ) -> Option<(&'static str, Detail)> {
+        let event = event.downcast_ref::<Event>()?;
+        self.see(time, host, event);
+        let detail = match event {
+            // This event comes with every message, so its text would cost too much.
+            Event::CallAccepted { node, method } => Detail::Labelled(*node, method),
+            event => Detail::Text(format!("{event:?}")),
+        };
+        Some((kind(event), detail))
+    }
+
+    /// A process starts on a machine.
+    fn process_started(&self, host: HostId) {
+        self.inner.lock().ledger.begin(host);
+    }
+
+    /// The disk of a machine was replaced, so nothing is expected of it any more.
+    fn disk_replaced(&self, host: HostId) {
+        self.inner.lock().ledger.forget(host);
+    }
+
+    /// The disk of a machine may hold anything from here on, until it is replaced. Its data has to
+    /// be on other disks.
+    fn disk_damaged(&self, host: HostId) {
+        self.inner.lock().ledger.excuse(host);
+    }
+
+    /// The levels that a node logs without options.
+    fn log_level(&self, crate_name: &str) -> LevelFilter {
+        match crate_name {
+            "quorate" | "quorate_store" => LevelFilter::INFO,
+            "openraft" => LevelFilter::ERROR,
+            _ => LevelFilter::OFF,
+        }
+    }
+}
+
 impl Default for InvariantObserver {
     fn default() -> Self {
         Self::new()
@@ -313,7 +343,7 @@ impl Default for InvariantObserver {
 }
 
 /// The name of an event in traces and counts.
-pub(crate) fn kind(event: &Event) -> &'static str {
+fn kind(event: &Event) -> &'static str {
     match event {
         Event::LogOpened { .. } => "log-opened",
         Event::VoteSaved { .. } => "vote-saved",
@@ -457,7 +487,7 @@ mod tests {
 
     #[test]
     fn names_are_distinct() {
-        let names: BTreeSet<_> = all().iter().map(|invariant| invariant.name()).collect();
+        let names: BTreeSet<_> = all().iter().map(|it| format!("{it:?}")).collect();
         assert_eq!(names.len(), all().len());
     }
 }

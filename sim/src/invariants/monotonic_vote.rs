@@ -9,10 +9,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct MonotonicVote;
 
 impl Invariant for MonotonicVote {
-    fn name(&self) -> &'static str {
-        "monotonic vote"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::VoteSaved {
             term,

@@ -14,10 +14,6 @@ pub(super) struct OneLeader {
 }
 
 impl Invariant for OneLeader {
-    fn name(&self) -> &'static str {
-        "one leader"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::VoteSaved {
             term,

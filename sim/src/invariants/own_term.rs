@@ -13,10 +13,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct OwnTerm;
 
 impl Invariant for OwnTerm {
-    fn name(&self) -> &'static str {
-        "own term"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let (Event::LeaseCheckpointed { at, term, .. }
         | Event::LeaseRevoked {

@@ -9,10 +9,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct PurgedBehind;
 
 impl Invariant for PurgedBehind {
-    fn name(&self) -> &'static str {
-        "purged behind applied"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::LogPurged { to: purged } = seen.event else {
             return Ok(());

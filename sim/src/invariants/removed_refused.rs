@@ -9,10 +9,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct RemovedRefused;
 
 impl Invariant for RemovedRefused {
-    fn name(&self) -> &'static str {
-        "removed not served"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::CallAccepted { node, .. } if seen.ledger.refuses(seen.host, node) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate::event::Event;
 
-use super::{Invariant, Seen, Violation, forget_oldest};
+use super::{Invariant, Seen, Violation, forget_oldest, neighbours};
 
 /// Checks that revisions are equal and never fall.
 #[derive(Debug, Default)]
@@ -14,10 +14,6 @@ pub(super) struct RevisionOrder {
 }
 
 impl Invariant for RevisionOrder {
-    fn name(&self) -> &'static str {
-        "revision order"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::Applied {
             last: (_, index),
@@ -28,16 +24,7 @@ impl Invariant for RevisionOrder {
         };
         let told = *self.revisions.entry(index).or_insert(found);
         forget_oldest(&mut self.revisions);
-        let below = self
-            .revisions
-            .range(..index)
-            .next_back()
-            .map_or(found, |(_, revision)| *revision);
-        let above = self
-            .revisions
-            .range(index + 1..)
-            .next()
-            .map_or(found, |(_, revision)| *revision);
+        let [below, above] = neighbours(&self.revisions, index).map(|it| it.unwrap_or(found));
         let expected = if told == found {
             found.clamp(below.min(above), above.max(below))
         } else {

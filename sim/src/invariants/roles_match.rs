@@ -17,10 +17,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct RolesMatch;
 
 impl Invariant for RolesMatch {
-    fn name(&self) -> &'static str {
-        "roles and configuration"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match seen.event {
             Event::Members { index, roles, .. } => table_matches(seen, *index, roles),

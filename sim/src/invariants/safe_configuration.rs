@@ -13,10 +13,6 @@ use super::{Invariant, Seen, Violation};
 pub(super) struct SafeConfiguration;
 
 impl Invariant for SafeConfiguration {
-    fn name(&self) -> &'static str {
-        "safe configuration"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match seen.event {
             Event::Configured {

@@ -12,10 +12,6 @@ pub(super) struct SoundState {
 }
 
 impl Invariant for SoundState {
-    fn name(&self) -> &'static str {
-        "sound state"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::Audited {

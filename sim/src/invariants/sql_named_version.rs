@@ -17,10 +17,6 @@ pub(super) struct SqlNamedVersion {
 }
 
 impl Invariant for SqlNamedVersion {
-    fn name(&self) -> &'static str {
-        "named version of SQL"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::SqlChanged {
             at: (term, index),

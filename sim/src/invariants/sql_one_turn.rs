@@ -17,10 +17,6 @@ pub(super) struct SqlOneTurn {
 }
 
 impl Invariant for SqlOneTurn {
-    fn name(&self) -> &'static str {
-        "one turn of SQL"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::SqlTurnTaken { database, turn } => {

@@ -17,10 +17,6 @@ pub(super) struct SqlSameEffect {
 }
 
 impl Invariant for SqlSameEffect {
-    fn name(&self) -> &'static str {
-        "same effect of SQL"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::SqlChanged { at: (_, index), .. } = seen.event else {
             return Ok(());

@@ -14,10 +14,6 @@ pub(super) struct SqlShownCommitted {
 }
 
 impl Invariant for SqlShownCommitted {
-    fn name(&self) -> &'static str {
-        "committed results of SQL"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::SqlChanged {

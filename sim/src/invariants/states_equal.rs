@@ -15,10 +15,6 @@ pub(super) struct StatesEqual {
 }
 
 impl Invariant for StatesEqual {
-    fn name(&self) -> &'static str {
-        "states equal"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         let &Event::Digested { index, digest } = seen.event else {
             return Ok(());

@@ -14,10 +14,6 @@ pub(super) struct TokenOnce {
 }
 
 impl Invariant for TokenOnce {
-    fn name(&self) -> &'static str {
-        "token once"
-    }
-
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
         match *seen.event {
             Event::TokenIssued { token, uses } => {
