@@ -42,10 +42,8 @@ pub struct NodeStatus {
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let host = self.host;
-        match &self.presence {
-            Presence::Down => return write!(f, "{host} is down"),
-            Presence::Starting(why) => return write!(f, "{host} does not start: {why}"),
-            Presence::Up => {}
+        if self.presence != Presence::Up {
+            return write!(f, "{host} {}", self.presence);
         }
         let Self {
             term,
@@ -91,27 +89,47 @@ pub enum Presence {
     Up,
 }
 
+/// Why a node with this presence does not serve.
+impl fmt::Display for Presence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Down => f.write_str("is down"),
+            Self::Starting(why) => write!(f, "does not start: {why}"),
+            Self::Up => f.write_str("is not ready"),
+        }
+    }
+}
+
 /// Why a cluster has not converged.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotYet {
     /// A node is not up.
+    #[error("{0} {1}")]
     NotUp(HostId, Presence),
     /// A node knows no leader.
+    #[error("{0} knows no leader")]
     NoLeader(HostId),
     /// Two nodes follow different leaders.
+    #[error("{0} and {1} know different leaders")]
     LeadersDiffer(HostId, HostId),
     /// Two nodes know different members or roles. For example, one was cut off while members
     /// changed.
+    #[error("{0} and {1} know different members")]
     MembersDiffer(HostId, HostId),
     /// A node does not write, for this reason.
+    #[error("{0} does not write: {1}")]
     Problem(HostId, String),
     /// The programs or the Nodes of Kubernetes are not as they should be, for this reason.
+    #[error("Kubernetes: {0}")]
     Kubernetes(String),
     /// This went wrong when the cluster outlived what expires.
+    #[error("ageing: {0}")]
     Aged(String),
     /// A node is in a joint configuration.
+    #[error("{0} is in a joint configuration")]
     Joint(HostId),
     /// A node has not applied an entry that another node has applied.
+    #[error("{host} has applied {applied} of {wanted}")]
     Behind {
         /// The machine of the node.
         host: HostId,
@@ -121,64 +139,29 @@ pub enum NotYet {
         wanted: u64,
     },
     /// A node did not respond with a digest of its state.
+    #[error("{0} does not answer with a digest of its state")]
     NoDigest(HostId),
     /// Two digests cover different entries, so that the states could not be compared.
+    #[error("{0} and {1} never had states after the same entries to compare")]
     NotLevel(HostId, HostId),
     /// Two states differ after the same entries.
+    #[error("the states of {0} and {1} differ")]
     StatesDiffer(HostId, HostId),
     /// A node's database does not confirm this part of what the node holds in memory.
+    #[error("the database of {0} does not confirm {1}")]
     MemoryDiffers(HostId, &'static str),
     /// A node tells clients something else about this than is true.
+    #[error("{0} misreports {1} to clients")]
     Misreports(HostId, &'static str),
     /// A leader has admitted a machine by a line with this flaw.
+    #[error("{0} admits a machine by a void line ({1})")]
     AdmitsVoidLine(HostId, String),
     /// A change of the members is not done.
+    #[error("{0} has not {1} yet")]
     Unchanged(HostId, &'static str),
     /// A new write does not succeed.
+    #[error("a new write fails: {0}")]
     WriteFails(String),
-}
-
-impl fmt::Display for NotYet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotUp(host, Presence::Down) => write!(f, "{host} is down"),
-            Self::NotUp(host, Presence::Starting(why)) => write!(f, "{host} does not start: {why}"),
-            Self::NotUp(host, Presence::Up) => write!(f, "{host} is not ready"),
-            Self::NoLeader(host) => write!(f, "{host} knows no leader"),
-            Self::LeadersDiffer(one, other) => {
-                write!(f, "{one} and {other} know different leaders")
-            }
-            Self::MembersDiffer(one, other) => {
-                write!(f, "{one} and {other} know different members")
-            }
-            Self::Problem(host, why) => write!(f, "{host} does not write: {why}"),
-            Self::Aged(reason) => write!(f, "ageing: {reason}"),
-            Self::Kubernetes(reason) => write!(f, "Kubernetes: {reason}"),
-            Self::Joint(host) => write!(f, "{host} is in a joint configuration"),
-            Self::Behind {
-                host,
-                applied,
-                wanted,
-            } => write!(f, "{host} has applied {applied} of {wanted}"),
-            Self::NoDigest(host) => write!(f, "{host} does not answer with a digest of its state"),
-            Self::NotLevel(one, other) => {
-                write!(
-                    f,
-                    "{one} and {other} never had states after the same entries to compare"
-                )
-            }
-            Self::StatesDiffer(one, other) => write!(f, "the states of {one} and {other} differ"),
-            Self::MemoryDiffers(host, what) => {
-                write!(f, "the database of {host} does not confirm {what}")
-            }
-            Self::Misreports(host, what) => write!(f, "{host} misreports {what} to clients"),
-            Self::AdmitsVoidLine(host, flaw) => {
-                write!(f, "{host} admits a machine by a void line ({flaw})")
-            }
-            Self::Unchanged(host, what) => write!(f, "{host} has not {what} yet"),
-            Self::WriteFails(why) => write!(f, "a new write fails: {why}"),
-        }
-    }
 }
 
 /// Whether the nodes have converged, given that some node has applied the entry `wanted`. The

@@ -131,14 +131,10 @@ impl Options {
             let changes = [Kind::Join, Kind::Leave, Kind::Remove];
             let weighed = changes.map(|kind| (kind, rng.random_range(1..=8)));
             options.faults.extend(weighed);
-            options
-                .faults
-                .extend(Self::some(&[Kind::JoinTwice], 0.4, seed));
+            options.draw_faults(&[Kind::JoinTwice], 0.4, seed);
         } else {
             // A member that has left could not make up for a lost disk.
-            options
-                .faults
-                .extend(Self::some(&Kind::DAMAGING, 0.15, seed));
+            options.draw_faults(&Kind::DAMAGING, 0.15, seed);
         }
         // A jump of a clock turns off the invariant of leases for its run, so few runs have one.
         let has_jumps = seed.labelled("jumps").rng().random_bool(0.3);
@@ -146,26 +142,23 @@ impl Options {
             .faults
             .retain(|(kind, _)| has_jumps || *kind != Kind::Jump);
         let of_operators = [Kind::Restart, Kind::Lead];
-        options.faults.extend(Self::some(&of_operators, 0.4, seed));
-        options.faults.extend(Self::some(&[Kind::Move], 0.2, seed));
-        options
-            .faults
-            .extend(Self::some(&[Kind::RotateCa], 0.25, seed));
+        options.draw_faults(&of_operators, 0.4, seed);
+        options.draw_faults(&[Kind::Move], 0.2, seed);
+        options.draw_faults(&[Kind::RotateCa], 0.25, seed);
         // An overload costs seconds of CPU time.
-        options
-            .faults
-            .extend(Self::some(&[Kind::Overload], 0.02, seed));
+        options.draw_faults(&[Kind::Overload], 0.02, seed);
         options
     }
 
-    /// Each of `kinds` with this chance, and a weight. Each kind has a stream of its own, so that
-    /// the other options do not depend on it.
-    fn some(kinds: &[Kind], chance: f64, seed: Seed) -> impl Iterator<Item = (Kind, u32)> {
-        kinds.iter().filter_map(move |kind| {
+    /// Adds each of `kinds` with this chance, and a weight. Each kind has a stream of its own, so
+    /// that the other options do not depend on it.
+    fn draw_faults(&mut self, kinds: &[Kind], chance: f64, seed: Seed) {
+        for kind in kinds {
             let mut rng = seed.labelled(kind.name()).rng();
-            rng.random_bool(chance)
-                .then(|| (*kind, rng.random_range(1..=4)))
-        })
+            if rng.random_bool(chance) {
+                self.faults.push((*kind, rng.random_range(1..=4)));
+            }
+        }
     }
 
     /// Some of the faults that a cluster has to survive, as the seed draws them.
@@ -188,8 +181,7 @@ impl Options {
         } else {
             0
         };
-        faults.extend(Self::some(&Kind::RARE, 0.2, seed));
-        Self {
+        let mut options = Self {
             faults,
             fault_every: every,
             fault_lasts: lasts,
@@ -201,7 +193,21 @@ impl Options {
             standbys: [0, 1, 3][seed.labelled("standbys").rng().random_range(0..3)],
             buggify: seed.labelled("buggify").rng().random_bool(0.75),
             ..Self::drawn(nodes, &mut rng)
-        }
+        };
+        options.draw_faults(&Kind::RARE, 0.2, seed);
+        options
+    }
+
+    /// The machines of the first nodes, and then those in reserve.
+    pub fn machines(&self) -> impl Iterator<Item = HostId> + Clone + use<> {
+        (1..=self.nodes + self.reserve).map(HostId::new)
+    }
+
+    /// The kinds of faults with their weights, such as `crash:3,pause:1`.
+    #[must_use]
+    pub fn weighted_faults(&self) -> String {
+        let weighted = |(kind, weight): &(Kind, u32)| format!("{}:{weight}", kind.name());
+        Vec::from_iter(self.faults.iter().map(weighted)).join(",")
     }
 
     /// The longest round trip between two machines without faults.
@@ -360,14 +366,7 @@ impl fmt::Display for Options {
             "standbys={} heartbeat={heartbeat:?} snapshots={snapshot_every} keep={keep} faults=",
             self.standbys
         )?;
-        for (index, (kind, weight)) in self.faults.iter().enumerate() {
-            write!(
-                f,
-                "{}{}:{weight}",
-                if index == 0 { "" } else { "," },
-                kind.name()
-            )?;
-        }
+        f.write_str(&self.weighted_faults())?;
         let (every, lasts, drift) = (self.fault_every, self.fault_lasts, self.drift());
         let buggify = if self.buggify { "on" } else { "off" };
         write!(

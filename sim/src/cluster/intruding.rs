@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate::ids::NodeId;
 use quorate::membership::MemberView;
 use quorate::node::Invitation;
+use quorate::node::config::NodeConfig;
 use quorate::proto::etcdserverpb::DeleteRangeRequest;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
 use quorate::proto::join::RoleWanted;
@@ -16,8 +17,8 @@ use tonic::Code;
 
 use super::members::remove;
 use super::requests::TIMEOUT;
-use super::service::{LINE_LIFE, Settings, config};
-use super::{CLIENT_PORT, Cluster, RETRY};
+use super::service::{Settings, config, invitation};
+use super::{Cluster, RETRY, client_address};
 use crate::engine::Engine;
 use crate::faults::{Fault, Intrusion, Liar, LinkFault, Shape};
 use crate::host::HostId;
@@ -94,6 +95,19 @@ impl<E: Engine> Cluster<'_, E> {
         let _ = self.world.start(INTRUDERS);
     }
 
+    /// The settings with which the intruders' machine asks to join.
+    pub(super) fn intruder_config(&self) -> NodeConfig {
+        let settings = Settings {
+            timing: self.timing,
+            standbys: self.options.standbys,
+            failure_domain: String::new(),
+            kubernetes: false,
+            sql: false,
+            tls: self.options.tls,
+        };
+        config(INTRUDERS, &settings)
+    }
+
     /// Begins a visit of an intruder that ends after `lasts`.
     pub(super) fn visit(&mut self, lasts: Duration) -> Visit<E> {
         self.start_intruders();
@@ -133,16 +147,11 @@ impl<E: Engine> Cluster<'_, E> {
         let Some((_, view)) = self.informed(None) else {
             return Outcome::Skipped("no node is up");
         };
-        let clients = self.nodes.iter();
+        let hosts = || self.nodes.iter().copied();
+        let peer_address = |host| self.operator.lock().peer_address(host);
         let ports = Ports {
-            peers: self
-                .nodes
-                .iter()
-                .map(|host| self.operator.lock().peer_address(*host))
-                .collect(),
-            clients: clients
-                .map(|host| format!("{}:{CLIENT_PORT}", host.ip()))
-                .collect(),
+            peers: hosts().map(peer_address).collect(),
+            clients: hosts().map(client_address).collect(),
             view,
         };
         let visit = self.visit(lasts);
@@ -203,10 +212,8 @@ impl<E: Engine> Cluster<'_, E> {
             false => (RoleWanted::Any, Standing::Spare),
         };
         let invitation = Invitation {
-            ttl: LINE_LIFE,
-            uses: 1,
             role,
-            name: name.clone(),
+            ..invitation(1, name.clone())
         };
         let asked = Arc::clone(&inner);
         let line = self.world.spawn(host, async move {
@@ -220,15 +227,7 @@ impl<E: Engine> Cluster<'_, E> {
                 }
             }
         });
-        let settings = Settings {
-            timing: self.timing,
-            standbys: self.options.standbys,
-            failure_domain: String::new(),
-            kubernetes: false,
-            sql: false,
-            tls: self.options.tls,
-        };
-        let mut config = config(INTRUDERS, &settings);
+        let mut config = self.intruder_config();
         config.data_dir = format!("/{name}").into();
         config.name = name;
 

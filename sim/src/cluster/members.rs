@@ -189,13 +189,8 @@ impl<E: Engine> Cluster<'_, E> {
             let up = node.keeps_log && node.presence == Presence::Up;
             up && node.digest.is_none() && self.world.suspect().contains(&node.host)
         };
-        let hosts: Vec<HostId> = nodes
-            .iter()
-            .filter(unreadable)
-            .map(|node| node.host)
-            .collect();
-        for host in hosts {
-            self.replace_damaged(host, "its state cannot be read".to_owned());
+        for node in nodes.iter().filter(unreadable).collect::<Vec<_>>() {
+            self.replace_damaged(node.host, "its state cannot be read".to_owned());
         }
     }
 
@@ -235,7 +230,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Starts the first machine without a member, so that it joins.
     fn join_one(&mut self) -> Outcome {
-        let mut machines = (1..=self.options.nodes + self.options.reserve).map(HostId::new);
+        let mut machines = self.options.machines();
         let Some(host) = machines.find(|host| !self.nodes.contains(host)) else {
             return Outcome::Skipped("all machines are members");
         };
@@ -247,7 +242,7 @@ impl<E: Engine> Cluster<'_, E> {
 
     /// Starts two machines without members, and gives both the same line.
     fn join_two(&mut self) -> Outcome {
-        let machines = (1..=self.options.nodes + self.options.reserve).map(HostId::new);
+        let machines = self.options.machines();
         let free = machines.filter(|host| !self.nodes.contains(host));
         let rivals: BTreeSet<HostId> = free.take(2).collect();
         if rivals.len() < 2 || !self.operator.lock().rivals.is_empty() {

@@ -148,7 +148,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
         let operator: SharedOperator = Arc::default();
         operator.lock().worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));
         let timing = Timing::new(options.heartbeat).trimmed(options.trimming);
-        let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+        let machines = options.machines();
         // The machines in reserve have the disks and clocks of the others.
         let mut clocks = options.clocks.iter().cycle();
         for (host, speed) in machines.zip(options.disks.iter().cycle()) {
@@ -192,7 +192,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             }
         }
         if !options.round_trip.is_zero() {
-            let machines = Vec::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
+            let machines = Vec::from_iter(options.machines());
             for rule in Rule::among(&machines, Effect::round_trip(options.round_trip)) {
                 world.network().add_speed(rule);
             }
@@ -271,24 +271,13 @@ impl<'world, E: Engine> Cluster<'world, E> {
 
     /// Cuts these nodes off from all others.
     pub fn partition(&mut self, numbers: &[u16]) -> Cut<'_, 'world, E> {
-        let apart: Vec<HostId> = numbers.iter().map(|number| HostId::new(*number)).collect();
-        let others = self
-            .nodes
-            .iter()
-            .copied()
-            .filter(|host| !apart.contains(host))
-            .collect();
+        let apart = hosts(numbers);
+        let others = self.nodes_except(&apart);
         self.cut(groups(&[apart, others]))
     }
 
     /// Lets nothing pass from these nodes to those. The other direction is open.
     pub fn one_way(&mut self, from: &[u16], to: &[u16]) -> Cut<'_, 'world, E> {
-        let hosts = |numbers: &[u16]| {
-            numbers
-                .iter()
-                .map(|number| HostId::new(*number))
-                .collect::<Vec<_>>()
-        };
         self.cut(vec![Rule::one_way(&hosts(from), &hosts(to))])
     }
 
@@ -401,19 +390,14 @@ impl<'world, E: Engine> Cluster<'world, E> {
                 None => drop(self.world.reboot(host)),
             }
         }
-        let dead = |host: &HostId| {
-            let removed = |request: &MemberRequest| matches!(request.what, Goal::Remove(_));
-            let mut requests = self.changes.iter();
-            requests.any(|request| request.host == *host && removed(request))
-        };
-        let alive: Vec<HostId> = self
-            .nodes
-            .iter()
-            .copied()
-            .filter(|host| !dead(host))
-            .collect();
-        for host in alive {
+        let is_removal = |request: &&MemberRequest| matches!(request.what, Goal::Remove(_));
+        let dead = Vec::from_iter(self.changes.iter().filter(is_removal).map(|it| it.host));
+        for host in self.nodes_except(&dead) {
             let _ = self.world.start(host);
         }
     }
+}
+
+fn hosts(numbers: &[u16]) -> Vec<HostId> {
+    numbers.iter().copied().map(HostId::new).collect()
 }

@@ -67,10 +67,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the first node does not lead, or the second cannot take over.
     pub fn transfer_leadership(&mut self, from: u16, to: u16) -> Result<(), Failure> {
-        let heir = self
-            .inner(HostId::new(to))
-            .map(|inner| inner.identity().node);
-        let heir = heir.ok_or_else(|| Failure::Refused(format!("n{to} is not up")))?;
+        let heir = self.up(to)?.identity().node;
         let moved = self.on(from, |replica| async move {
             replica.leadership().move_to(heir).await
         })?;
@@ -86,7 +83,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// What `quorate status` prints at the leader. `None` without a leader.
     #[must_use]
     pub fn status_text(&self) -> Option<String> {
-        let leader = self.inner(HostId::new(self.leader()?))?;
+        let (_, leader) = self.leading_node()?;
         Some(leader.own_status()?.to_string())
     }
 
@@ -95,12 +92,9 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the node makes none.
     pub fn invite(&mut self, number: u16) -> Result<WallTime, Failure> {
-        let host = HostId::new(number);
-        let inner = self.inner(host);
-        let inner = inner.ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
-        let invite = async move { inner.invite(invitation(1, String::new())).await };
-        let made = self.world.run(host, TIMEOUT, invite);
-        let made = made.ok_or(Failure::Unknown)?;
+        let made = self.with_node(number, |node| async move {
+            node.invite(invitation(1, String::new())).await
+        })?;
         let (_, token) = made.map_err(|error| Failure::Refused(error.to_string()))?;
         Ok(WallTime::from_millis(token.expires_at_ms))
     }
@@ -114,11 +108,15 @@ impl<E: Engine> Cluster<'_, E> {
         number: u16,
         task: impl FnOnce(Arc<NodeHandle>) -> F,
     ) -> Result<T, Failure> {
-        let host = HostId::new(number);
-        let inner = self.inner(host);
-        let inner = inner.ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
-        let ended = self.world.run(host, TIMEOUT, task(inner));
+        let task = task(self.up(number)?);
+        let ended = self.world.run(HostId::new(number), TIMEOUT, task);
         ended.ok_or(Failure::Unknown)
+    }
+
+    /// The node of this number, or the refusal of a request to a node that is not up.
+    fn up(&self, number: u16) -> Result<Arc<NodeHandle>, Failure> {
+        let node = self.inner(HostId::new(number));
+        node.ok_or_else(|| Failure::Refused(format!("n{number} is not up")))
     }
 
     /// Runs a task with a node's replica to its end.
@@ -130,13 +128,7 @@ impl<E: Engine> Cluster<'_, E> {
         number: u16,
         ask: impl FnOnce(Arc<Replica>) -> F,
     ) -> Result<T, Failure> {
-        let host = HostId::new(number);
-        let replica = self
-            .replica(host)
-            .ok_or_else(|| Failure::Refused(format!("{host} is not up")))?;
-        self.world
-            .run(host, TIMEOUT, ask(replica))
-            .ok_or(Failure::Unknown)
+        self.with_node(number, |node| ask(Arc::clone(node.replica())))
     }
 
     /// Proposes a command through a node.
@@ -156,15 +148,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the write was not acknowledged.
     pub fn put(&mut self, number: u16, key: &str, value: &str) -> Result<Response, Failure> {
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
-        self.command(
-            number,
-            Body::Put(PutRequest {
-                key,
-                value,
-                ..PutRequest::default()
-            }),
-        )
+        self.command(number, Body::Put(put_request(key, value)))
     }
 
     /// Writes through a node's etcd API, as a client does. A spare takes writes only there.
@@ -187,11 +171,7 @@ impl<E: Engine> Cluster<'_, E> {
         timeout: Duration,
     ) -> Result<(), Failure> {
         let host = HostId::new(number);
-        let request = PutRequest {
-            key: key.to_owned().into(),
-            value: value.to_owned().into(),
-            ..PutRequest::default()
-        };
+        let request = put_request(key, value);
         let dialer = self.dialer();
         let asked = async move {
             let channel = dialer.client(host, timeout);
@@ -209,12 +189,7 @@ impl<E: Engine> Cluster<'_, E> {
     pub fn put_many(&mut self, number: u16, count: u32) -> u32 {
         let responded = self.on(number, |replica| async move {
             let put = |index: u32| {
-                let key = format!("many{index}").into();
-                let body = Body::Put(PutRequest {
-                    key,
-                    value: "value".into(),
-                    ..PutRequest::default()
-                });
+                let body = Body::Put(put_request(&format!("many{index}"), "value"));
                 let replica = Arc::clone(&replica);
                 runtime::spawn(async move { replica.command(body).await.is_ok() })
             };
@@ -239,16 +214,11 @@ impl<E: Engine> Cluster<'_, E> {
         key: &str,
         value: &str,
     ) -> Result<Response, Failure> {
-        let numbers: Vec<u16> = self
-            .nodes
-            .iter()
-            .map(|host| host.number())
-            .filter(|number| *number != avoided)
-            .collect();
+        let others = self.nodes_except(&[HostId::new(avoided)]);
         let deadline = self.world.now() + Duration::from_secs(60);
         loop {
-            for number in &numbers {
-                match self.put(*number, key, value) {
+            for host in &others {
+                match self.put(host.number(), key, value) {
                     Ok(response) => return Ok(response),
                     Err(failure) if self.world.now() >= deadline => return Err(failure),
                     Err(_) => self.world.advance(self.timing.heartbeat()),
@@ -278,5 +248,13 @@ impl<E: Engine> Cluster<'_, E> {
                 .map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
         });
         read.ok().flatten()
+    }
+}
+
+fn put_request(key: &str, value: &str) -> PutRequest {
+    PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..PutRequest::default()
     }
 }

@@ -43,8 +43,7 @@ impl<E: Engine> Cluster<'_, E> {
         if self.rotation.is_some() {
             return Outcome::Skipped("a rotation is in progress");
         }
-        let leader = self.leader().map(HostId::new);
-        let Some((host, inner)) = leader.and_then(|host| Some((host, self.inner(host)?))) else {
+        let Some((host, inner)) = self.leading_node() else {
             return Outcome::Skipped("there is no leader");
         };
         let (view, files) = (inner.view().get(), IdentityFiles::of(inner.directory()));
@@ -91,8 +90,7 @@ impl<E: Engine> Cluster<'_, E> {
         let has_begun = views
             .iter()
             .any(|view| is_new(view) || view.keys.rotation.is_some());
-        let leader = self.leader().map(HostId::new);
-        let asked = up.into_iter().find(|(host, _)| Some(*host) == leader);
+        let asked = self.leading_node();
         // The time for clients ends by the members' clocks, which may differ by minutes. The
         // operator does not wait for those, and repeats the command with `--now`.
         let waits_for_clients = views

@@ -38,7 +38,7 @@ const PEER_PORT: u16 = 7001;
 pub(super) const STARTING: &str = "begins";
 
 /// How long a join line is valid. This is the longest life that a node accepts.
-pub(super) const LINE_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
+const LINE_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The nodes of a cluster, by machine.
 pub(super) type Registry = Arc<Mutex<BTreeMap<HostId, NodeState>>>;
@@ -120,30 +120,22 @@ pub(super) async fn run_service(
     registry: Registry,
     operator: SharedOperator,
 ) {
-    registry
-        .lock()
-        .insert(host, NodeState::Starting(STARTING.to_owned()));
+    let show = |state| drop(registry.lock().insert(host, state));
+    show(NodeState::Starting(STARTING.to_owned()));
     *operator.lock().starts.entry(host).or_default() += 1;
     let rescue = operator.lock().rescue.take_if(|(at, _)| *at == host);
     if let Some((_, rescue)) = rescue {
         let mut config = config(host, &settings);
         operator.lock().address(host, &mut config);
         if let Err(reason) = rescue.perform(&config, &operator) {
-            registry.lock().insert(host, NodeState::Starting(reason));
+            show(NodeState::Starting(reason));
             return;
         }
     }
-    let show = |error: &NodeError| {
-        registry
-            .lock()
-            .insert(host, NodeState::Starting(error.to_string()));
-    };
     loop {
         match start_node(host, &settings, &operator).await {
             Ok(mut node) => {
-                registry
-                    .lock()
-                    .insert(host, NodeState::Up(Arc::downgrade(&node.handle())));
+                show(NodeState::Up(Arc::downgrade(&node.handle())));
                 operator
                     .lock()
                     .serving
@@ -161,21 +153,15 @@ pub(super) async fn run_service(
                     Some(supervised) => supervised.until(end).await,
                     None => end.await,
                 };
-                match ended {
-                    Some(error) => show(&error),
-                    None => drop(
-                        registry
-                            .lock()
-                            .insert(host, NodeState::Starting(STARTING.to_owned())),
-                    ),
-                }
+                let why = ended.map_or_else(|| STARTING.to_owned(), |error| error.to_string());
+                show(NodeState::Starting(why));
                 operator.lock().stops.remove(&host);
                 if let Some(supervised) = &mut supervised {
                     supervised.stop(Ending::Stopped).await;
                 }
                 node.stop().await;
             }
-            Err(error) => show(&error),
+            Err(error) => show(NodeState::Starting(error.to_string())),
         }
         runtime::sleep(RETRY).await;
     }

@@ -172,7 +172,7 @@ impl<E: Engine> Cluster<'_, E> {
         let (now, mut timeline) = (self.world.now(), std::mem::take(&mut self.timeline));
         let before = timeline.samples.last().map_or(now, |sample| sample.at);
         let mut targets = BTreeMap::new();
-        for host in (1..=self.options.nodes + self.options.reserve).map(HostId::new) {
+        for host in self.options.machines() {
             let starts = self.operator.lock().starts.get(&host).copied().unwrap_or(0);
             let has_started = timeline
                 .starts

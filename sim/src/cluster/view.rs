@@ -46,6 +46,18 @@ impl<E: Engine> Cluster<'_, E> {
             .map(|(_, number)| number)
     }
 
+    /// The leader's machine and its node.
+    pub(super) fn leading_node(&self) -> Option<(HostId, Arc<NodeHandle>)> {
+        let host = HostId::new(self.leader()?);
+        Some((host, self.inner(host)?))
+    }
+
+    /// The machines of all other nodes.
+    pub(super) fn nodes_except(&self, hosts: &[HostId]) -> Vec<HostId> {
+        let nodes = self.nodes.iter().copied();
+        nodes.filter(|host| !hosts.contains(host)).collect()
+    }
+
     pub(super) fn inner(&self, host: HostId) -> Option<Arc<NodeHandle>> {
         if !self.world.is_running(host) {
             return None;
@@ -140,6 +152,7 @@ impl<E: Engine> Cluster<'_, E> {
         let replica = self.replica(host);
         let metrics = replica.as_ref().and_then(|replica| replica.metrics());
         let metrics = metrics.as_ref();
+        let membership = metrics.map(|metrics| metrics.membership_config.membership());
         NodeStatus {
             host,
             presence,
@@ -156,17 +169,8 @@ impl<E: Engine> Cluster<'_, E> {
             applied: metrics
                 .and_then(|metrics| metrics.last_applied.as_ref())
                 .map_or(0, |id| id.index),
-            voters: metrics.map_or(0, |metrics| {
-                metrics.membership_config.membership().voter_ids().count()
-            }),
-            joint: metrics.is_some_and(|metrics| {
-                metrics
-                    .membership_config
-                    .membership()
-                    .get_joint_config()
-                    .len()
-                    > 1
-            }),
+            voters: membership.map_or(0, |it| it.voter_ids().count()),
+            joint: membership.is_some_and(|it| it.get_joint_config().len() > 1),
             problem: replica
                 .and_then(|replica| replica.problem().reason().or_else(|| replica.ended())),
             digest: None,
@@ -226,9 +230,8 @@ impl<E: Engine> Cluster<'_, E> {
             fresh.map_err(|failure| NotYet::WriteFails(format!("through {host}: {failure:?}")))?;
         }
         let wanted = self.world.observer().highest_applied();
-        let level = |world: &Self| converged(&world.status(), wanted).is_ok().then_some(());
         for _ in 0..20 {
-            if level(self).is_some() {
+            if converged(&self.status(), wanted).is_ok() {
                 break;
             }
             self.world.advance(self.timing.heartbeat());

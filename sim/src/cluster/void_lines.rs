@@ -13,9 +13,8 @@ use rand::seq::IndexedRandom as _;
 
 use super::Cluster;
 use super::requests::TIMEOUT;
-use super::service::{Settings, config, invitation};
+use super::service::invitation;
 use crate::engine::Engine;
-use crate::host::HostId;
 use crate::intruders::INTRUDERS;
 use crate::liveness::NotYet;
 use crate::trace::Place;
@@ -47,24 +46,14 @@ impl<E: Engine> Cluster<'_, E> {
             flaws.extend([Flaw::Expired; 3]);
         }
         let mut rng = self.world.seed().labelled("void line").rng();
-        let leader = self.leader().map(HostId::new);
-        let node = leader.and_then(|host| self.inner(host));
-        let (Some(&flaw), Some(leader), Some(node)) = (flaws.choose(&mut rng), leader, node) else {
+        let Some((&flaw, (leader, node))) = flaws.choose(&mut rng).zip(self.leading_node()) else {
             return Ok(());
         };
         let made = self.world.run(leader, TIMEOUT, void_line(node, flaw));
         let Some(line) = made.flatten() else {
             return Ok(());
         };
-        let settings = Settings {
-            timing: self.timing,
-            standbys: self.options.standbys,
-            failure_domain: String::new(),
-            kubernetes: false,
-            sql: false,
-            tls: self.options.tls,
-        };
-        let config = config(INTRUDERS, &settings);
+        let config = self.intruder_config();
         self.start_intruders();
         let joins = async move {
             let joined = join(&config, line, RoleWanted::Any, Wipe::Refuse, TIMEOUT).await;

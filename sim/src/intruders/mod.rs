@@ -41,23 +41,13 @@ pub(crate) const INTRUDERS: HostId = HostId::new(201);
 const LOOK: Duration = Duration::from_millis(200);
 
 /// The stay of an intruder.
+#[derive(Clone)]
 pub(crate) struct Visit<E> {
     machine: Arc<Machine>,
     until: Duration,
     /// Set by a heal.
     over: Arc<AtomicBool>,
     engine: PhantomData<fn() -> E>,
-}
-
-impl<E> Clone for Visit<E> {
-    fn clone(&self) -> Self {
-        Self {
-            machine: Arc::clone(&self.machine),
-            until: self.until,
-            over: Arc::clone(&self.over),
-            engine: PhantomData,
-        }
-    }
 }
 
 impl<E: Engine> Visit<E> {

@@ -92,6 +92,11 @@ macro_rules! demand {
 }
 pub(super) use demand;
 
+/// Ends a history if a store has found a flaw in itself.
+pub(super) fn demand_no(flaw: Option<String>) -> Result<(), End> {
+    flaw.map_or(Ok(()), |flaw| Err(End::Broken(flaw)))
+}
+
 /// One disk over many processes.
 pub(super) struct History<'a> {
     pub(super) disk: Disk,

@@ -13,7 +13,7 @@ use quorate::state::{Durability, LAYOUT, Reader, SqlView, State, command};
 use quorate::storage::sqlite::{Checkpointer, OpenMode};
 use rand::RngExt as _;
 
-use super::history::{End, History, Model, demand};
+use super::history::{End, History, Model, demand, demand_no};
 use super::script::{Entry, Script, about};
 use crate::disk::DiskFault;
 
@@ -168,10 +168,7 @@ impl Follower {
                 "entry {index} leaves a wrong digest"
             );
         }
-        process
-            .state
-            .memory_flaw()?
-            .map_or(Ok(()), |flaw| Err(End::Broken(flaw)))
+        demand_no(process.state.memory_flaw()?)
     }
 
     fn step(&mut self, process: &mut Process, history: &mut History<'_>) -> Result<(), End> {

@@ -21,7 +21,7 @@ use quorate::storage::sqlite::OpenMode;
 use rand::RngExt as _;
 use rusqlite::Connection;
 
-use super::history::{End, History, demand};
+use super::history::{End, History, demand, demand_no};
 
 /// The names of the databases.
 pub(super) const NAMES: [&str; 2] = ["a", "b"];
@@ -219,9 +219,7 @@ impl Leader<'_, '_> {
             rows == [Value::Text { value }],
             "plain SQLite has other rows after {sql}"
         );
-        self.state
-            .flaw()?
-            .map_or(Ok(()), |flaw| Err(End::Broken(flaw)))
+        demand_no(self.state.flaw()?)
     }
 
     /// Applies the parts of a change that leads to `pages`. Returns whether all have counted.

@@ -22,7 +22,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::Counts;
-use super::history::{End, History, demand};
+use super::history::{End, History, demand, demand_no};
 use crate::seed::Seed;
 
 /// The time of every command, in milliseconds.
@@ -126,9 +126,7 @@ impl Tables<'_, '_> {
             "the snapshot of entry {} leaves another state",
             self.index
         );
-        follower
-            .memory_flaw()?
-            .map_or(Ok(()), |flaw| Err(End::Broken(flaw)))
+        demand_no(follower.memory_flaw()?)
     }
 
     /// Adds or removes a row of a table that has no model here, for the snapshots.
