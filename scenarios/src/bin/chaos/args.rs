@@ -34,30 +34,7 @@ enum Command {
     /// Lists the scenarios, with what each shows.
     List,
     /// Runs a scenario once and judges it.
-    Run {
-        #[command(flatten)]
-        which: Which,
-        /// The program of the world processes: quorate=PATH, or etcd=PATH, which is judged for
-        /// safety alone [default: the quorate beside this program]
-        #[arg(long, value_name = "NAME=PATH")]
-        target: Option<Program>,
-        /// The format of the report: a page for people, or one JSON object as the last line.
-        #[arg(long, short, value_enum, default_value_t = Output::Text)]
-        output: Output,
-        /// Saves the calls of all clients as JSON Lines. `check --model etcd-api` judges them
-        /// again.
-        #[arg(long, value_name = "FILE")]
-        history: Option<PathBuf>,
-        /// Saves the trace: every event on a line.
-        #[arg(long, value_name = "FILE")]
-        trace: Option<PathBuf>,
-        /// Saves the run as a page for a browser.
-        #[arg(long, value_name = "FILE")]
-        report: Option<PathBuf>,
-        /// Ends the run soon after an invariant is broken, without judging the calls of clients.
-        #[arg(long)]
-        end_early: bool,
-    },
+    Run(RunArgs),
     /// Runs many seeds of many scenarios, several at a time, and goes on after a failure.
     ///
     /// Prints a line of JSON for each run that did not pass, and at the end one with the sums.
@@ -91,6 +68,33 @@ enum Command {
     },
 }
 
+/// The arguments of `chaos run`.
+#[derive(Args, Debug)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    which: Which,
+    /// The program of the world processes: quorate=PATH, or etcd=PATH, which is judged for
+    /// safety alone [default: the quorate beside this program]
+    #[arg(long, value_name = "NAME=PATH")]
+    pub(crate) target: Option<Program>,
+    /// The format of the report: a page for people, or one JSON object as the last line.
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    pub(crate) output: Output,
+    /// Saves the calls of all clients as JSON Lines. `check --model etcd-api` judges them
+    /// again.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) history: Option<PathBuf>,
+    /// Saves the trace: every event on a line.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) trace: Option<PathBuf>,
+    /// Saves the run as a page for a browser.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
+    /// Ends the run soon after an invariant is broken, without judging the calls of clients.
+    #[arg(long)]
+    end_early: bool,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct Which {
     /// A name from `chaos list`, or a scenario file that ends in .toml.
@@ -121,14 +125,7 @@ pub(crate) enum Order {
     /// Lists the scenarios.
     List,
     /// Performs one run.
-    Run {
-        setup: Setup<'static>,
-        program: Option<Program>,
-        output: Output,
-        history: Option<PathBuf>,
-        trace: Option<PathBuf>,
-        report: Option<PathBuf>,
-    },
+    Run(Setup<'static>, Box<RunArgs>),
     /// Performs many runs of the first scenarios, and reports the others as not run.
     Soak(
         SoakArgs,
@@ -154,6 +151,14 @@ pub(crate) fn scenario(name: &str) -> Result<&'static Scenario, Exit> {
         eprintln!("chaos: there is no scenario {name}; `chaos list` names them");
         Exit::Usage
     })
+}
+
+/// The scenarios of these names, or the whole catalogue if there is no name.
+pub(crate) fn scenarios(names: &[String]) -> Result<Vec<&'static Scenario>, Exit> {
+    match names {
+        [] => Ok(catalog::ALL.iter().collect()),
+        names => names.iter().map(|name| scenario(name)).collect(),
+    }
 }
 
 /// The text of the built-in scenario of this name, or of this file.
@@ -185,11 +190,7 @@ fn soak(mut args: SoakArgs) -> Result<Order, Exit> {
     if world_of(typed.copied(), args.target.as_ref())? == Some(EngineName::Processes) {
         args.world = Some(vec![EngineName::Processes]);
     }
-    let named = args.names.iter().map(|name| scenario(name));
-    let mut wanted = named.collect::<Result<Vec<_>, _>>()?;
-    if wanted.is_empty() {
-        wanted.extend(catalog::ALL.iter());
-    }
+    let wanted = scenarios(&args.names)?;
     if !args.is_real() {
         return Ok(Order::Soak(args, wanted, Vec::new()));
     }
@@ -255,25 +256,11 @@ pub(crate) fn parse() -> Result<Option<Order>, Exit> {
     };
     Ok(Some(match typed.command {
         Command::List => Order::List,
-        Command::Run {
-            which,
-            target,
-            output,
-            history,
-            trace,
-            report,
-            end_early,
-        } => Order::Run {
-            setup: Setup {
-                ends_early: end_early,
-                ..which.in_any_world(target.as_ref())?
-            },
-            program: target,
-            output,
-            history,
-            trace,
-            report,
-        },
+        Command::Run(args) => {
+            let mut setup = args.which.in_any_world(args.target.as_ref())?;
+            setup.ends_early = args.end_early;
+            Order::Run(setup, Box::new(args))
+        }
         Command::Soak(args) => soak(args)?,
         Command::Shrink(shrink) => Order::Shrink(shrink),
         Command::Museum(museum) => Order::Museum(museum),

@@ -1,21 +1,19 @@
 //! The commands that perform many runs in this process: `chaos shrink` and `chaos coverage`.
 
-use std::io::Write;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_reports::{Exit, Verdict};
-use quorate_scenarios::scenario::catalog;
 use quorate_scenarios::scenario::parse_duration;
 use quorate_scenarios::soak::coverage::Coverage;
 use quorate_scenarios::soak::shrink::{BRANCHES, shrink};
-use quorate_scenarios::{EngineName, Scenario, Setup};
+use quorate_scenarios::{EngineName, Setup};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;
 
-use crate::args::{Which, scenario};
+use crate::args::{Which, scenarios};
 use crate::perform::{attempt, save, say};
 use crate::soak_args::seeds;
 
@@ -34,29 +32,19 @@ pub(crate) struct Shrink {
 
 impl Shrink {
     pub(crate) fn perform(&self) -> Result<Exit, Exit> {
-        let Setup {
-            scenario,
-            seed,
-            world,
-            ..
-        } = self.which.check()?;
-        let Some(shrunk) = shrink(scenario, seed, world, self.within) else {
+        let setup = self.which.check()?;
+        let (scenario, seed) = (setup.scenario, setup.seed);
+        let Some(shrunk) = shrink(scenario, seed, setup.world, self.within) else {
             eprintln!("chaos: the run does not fail, so there is nothing to shrink");
             return Err(Exit::Unknown);
         };
         let usual = || PathBuf::from(format!("{}-{seed}.toml", scenario.name));
         let path = self.to.clone().unwrap_or_else(usual);
-        let saved = save(Some(&path), |mut file| {
-            if !shrunk.is_complete {
-                writeln!(
-                    file,
-                    "# The CPU time ran out. `chaos shrink` on this file goes on."
-                )?;
-            }
-            file.write_all(shrunk.scenario.to_toml().as_bytes())?;
-            file.flush()
-        });
-        if let Err(reason) = saved {
+        let mut text = shrunk.scenario.to_toml();
+        if !shrunk.is_complete {
+            text = format!("# The CPU time ran out. `chaos shrink` on this file goes on.\n{text}");
+        }
+        if let Err(reason) = save(&path, text) {
             eprintln!("chaos: {reason}");
             return Err(Exit::Harness);
         }
@@ -96,11 +84,7 @@ pub(crate) struct Cover {
 
 impl Cover {
     pub(crate) fn perform(&self) -> Result<Exit, Exit> {
-        let named = self.names.iter().map(|name| scenario(name));
-        let mut scenarios: Vec<&Scenario> = named.collect::<Result<_, _>>()?;
-        if scenarios.is_empty() {
-            scenarios.extend(catalog::ALL.iter());
-        }
+        let scenarios = scenarios(&self.names)?;
         let (mut coverage, mut has_failed) = (Coverage::of(&scenarios), false);
         for scenario in scenarios {
             for number in self.seeds.clone() {

@@ -1,7 +1,6 @@
 //! Performs an order, and returns the exit status.
 
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
@@ -16,7 +15,7 @@ use quorate_scenarios::{EngineName, Run, Setup, run};
 use quorate_sim::determinism::same;
 use quorate_sim::trace::Keep;
 
-use crate::args::{Order, Output};
+use crate::args::{Order, Output, RunArgs};
 use crate::soak;
 
 /// How many of its last events a single run keeps. The digest covers all.
@@ -31,23 +30,15 @@ pub(crate) fn perform(order: &Order) -> Exit {
             }
             Exit::Pass
         }
-        Order::Run {
-            setup,
-            program,
-            output,
-            history,
-            trace,
-            report,
-        } => {
+        Order::Run(setup, args) => {
             if setup.world == EngineName::Processes && sandbox::program().is_none() {
-                let program = program.clone().unwrap_or_else(Program::usual);
+                let program = args.target.clone().unwrap_or_else(Program::usual);
                 return in_sandbox(setup, program).unwrap_or_else(|reason| {
                     eprintln!("chaos: {reason}");
-                    harness_failed(setup, *output, reason)
+                    harness_failed(setup, args.output, reason)
                 });
             }
-            let files = [history, trace, report].map(|file| file.as_deref());
-            once(setup, *output, files)
+            once(setup, args)
         }
         Order::Soak(args, scenarios, refused) => soak::soak(args, scenarios, refused),
         Order::Shrink(shrink) => shrink.perform().unwrap_or_else(|exit| exit),
@@ -70,39 +61,25 @@ fn in_sandbox(setup: &Setup<'_>, program: Program) -> Result<Exit, String> {
 }
 
 /// Performs one run. Saves the history, the trace and the page if their paths are given.
-fn once(setup: &Setup<'_>, output: Output, [history, trace, report]: [Option<&Path>; 3]) -> Exit {
+fn once(setup: &Setup<'_>, args: &RunArgs) -> Exit {
     announce(setup);
-    let keep = trace.or(report).map_or(Keep::Last(KEPT), |_| Keep::All);
-    let Some(run) = attempt(setup, keep) else {
-        return harness_failed(
-            setup,
-            output,
-            "the harness panicked; standard error has the message".to_owned(),
-        );
+    let keep = match args.trace.is_some() || args.report.is_some() {
+        true => Keep::All,
+        false => Keep::Last(KEPT),
     };
-    let saved = save(history, |file| write::write(&run.history, file)).and_then(|()| {
-        let lines = run.transcript.recording.lines.join("\n");
-        save(trace, |mut file| {
-            file.write_all(lines.as_bytes())?;
-            file.flush()
-        })
-    });
-    let saved = saved.and_then(|()| match report {
-        Some(path) => save_page(setup, &run, path),
-        None => Ok(()),
-    });
-    if let Err(reason) = saved {
+    let failed = |reason| harness_failed(setup, args.output, reason);
+    let Some(run) = attempt(setup, keep) else {
+        return failed("the harness panicked; standard error has the message".to_owned());
+    };
+    if let Err(reason) = save_files(setup, &run, args) {
         eprintln!("chaos: {reason}");
-        return harness_failed(setup, output, reason);
+        return failed(reason);
     }
-    match output {
+    match args.output {
         Output::Text => say(&text::page(&run.report)),
         Output::Json => match json::line(&run.report) {
             Ok(line) => say(&line),
-            Err(error) => {
-                let reason = format!("the report cannot be written: {error}");
-                return harness_failed(setup, output, reason);
-            }
+            Err(error) => return failed(format!("the report cannot be written: {error}")),
         },
     }
     run.report.verdict.into()
@@ -159,30 +136,27 @@ fn harness_failed(setup: &Setup<'_>, output: Output, reason: String) -> Exit {
     Exit::Harness
 }
 
-/// Writes the page of a run whose trace is complete.
-pub(crate) fn save_page(setup: &Setup<'_>, run: &Run, path: &Path) -> Result<(), String> {
-    let page = page::run(&document(run, setup)).map_err(|error| error.to_string())?;
-    save(Some(path), |mut file| {
-        file.write_all(page.as_bytes())?;
-        file.flush()
-    })
+/// Writes the files whose paths were given. The page needs the complete trace.
+fn save_files(setup: &Setup<'_>, run: &Run, args: &RunArgs) -> Result<(), String> {
+    if let Some(path) = &args.history {
+        let mut lines = Vec::new();
+        write::write(&run.history, &mut lines).expect("memory takes everything");
+        save(path, lines)?;
+    }
+    if let Some(path) = &args.trace {
+        save(path, run.transcript.recording.lines.join("\n"))?;
+    }
+    if let Some(path) = &args.report {
+        let page = page::run(&document(run, setup)).map_err(|error| error.to_string())?;
+        save(path, page)?;
+    }
+    Ok(())
 }
 
-/// Writes a file if its path was given. The error names the file.
-pub(crate) fn save(
-    path: Option<&Path>,
-    write: impl FnOnce(BufWriter<File>) -> io::Result<()>,
-) -> Result<(), String> {
-    let Some(path) = path else {
-        return Ok(());
-    };
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a command of its own, on a real disk"
-    )]
-    let file = File::create(path).map(BufWriter::new);
-    let written = file.and_then(write);
-    written.map_err(|error| format!("{}: {error}", path.display()))
+/// Writes a file. The error names it.
+#[expect(clippy::disallowed_methods, reason = "a real file, after a run")]
+pub(crate) fn save(path: &Path, content: impl AsRef<[u8]>) -> Result<(), String> {
+    std::fs::write(path, content).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 pub(crate) fn say(line: &str) {
