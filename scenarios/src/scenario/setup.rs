@@ -109,12 +109,11 @@ impl fmt::Display for Setup<'_> {
         if self.world != EngineName::Processes {
             return options.fmt(f);
         }
-        let weighted = |(kind, weight): &(Kind, _)| format!("{}:{weight}", kind.name());
         write!(
             f,
             "nodes={} faults={} every={:?} lasts={:?}",
             options.nodes,
-            Vec::from_iter(options.faults.iter().map(weighted)).join(","),
+            options.weighted_faults(),
             options.fault_every,
             options.fault_lasts
         )?;

@@ -77,7 +77,7 @@ pub fn disturb(
     on_branch: &dyn Fn(Seed),
 ) -> Vec<Listed> {
     let (scenario, options) = (setup.scenario, &setup.options);
-    let machines = Vec::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
+    let machines = Vec::from_iter(options.machines());
     let mut disturbance = Disturbance {
         begun: cluster.now(),
         moments: cluster.moments(),

@@ -22,7 +22,7 @@ const DISTANT: Duration = Duration::from_millis(120);
 /// The excuses of a run whose rule of progress has this bound.
 pub(crate) fn excuses(timeline: &Timeline, options: &Options, bound: Duration) -> Excuses {
     let recovery = bound.max(options.latency() * LATENCIES);
-    let machines = Hosts::from_iter((1..=options.nodes + options.reserve).map(HostId::new));
+    let machines = Hosts::from_iter(options.machines());
     let impairments =
         Vec::from_iter(
             timeline

@@ -197,7 +197,7 @@ fn start_clients<E: Engine>(
     let (options, faults) = (&setup.options, setup.kinds());
     // Clients also call the machines in reserve, which respond once they have joined. A worker
     // serves no clients.
-    let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+    let machines = options.machines();
     let servers = machines.filter(|host| !cluster.is_worker(*host));
     let endpoints = servers.map(Endpoint::of).collect();
     let users = CERTIFIED.into_iter().filter(|_| options.tls == Tls::Mutual);

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use quorate::runtime;
 use quorate_jepsen_style::check::etcd::{
-    Keys, Op, Plain, Put, Range, Request, Response, Target, Txn, Watcher,
+    Keys, Op, Plain, Put, Range, Request, Response, Target, Watcher,
 };
 
 use super::client::Client;
+use super::draws::all_of;
 use super::shared::Phase;
+use super::watching::plain_watcher;
 use super::{racing, registers, sessions, space, transfers, users, watching};
 use crate::clients::heal::Heal;
 use crate::scenario::RequestKind as Kind;
@@ -60,7 +61,7 @@ async fn act(client: &mut Client, kind: Kind) -> Option<()> {
         Kind::Pages if client.one_in(2) => Request::Stream(client.stream()),
         Kind::Pages => return pages(client).await,
         Kind::OwnWrite => return own_write(client, key).await,
-        Kind::Race => return start(client, kind, 1, |client| Box::pin(racing::race(client))),
+        Kind::Race => return start(client, kind, 1, racing::race),
         Kind::Delete => Request::Kv(Op::Delete(client.delete())),
         Kind::Txn => Request::Kv(Op::Txn(client.txn())),
         Kind::Kubernetes => Request::Kv(kubernetes(client, &key)),
@@ -72,37 +73,13 @@ async fn act(client: &mut Client, kind: Kind) -> Option<()> {
         Kind::Users => return users::administer(client).await,
         Kind::Restricted => return users::restricted(client).await,
         Kind::Maintenance => maintenance(client),
-        Kind::Watch => {
-            return start(client, kind, SESSIONS, |client| {
-                Box::pin(watching::watch(client))
-            });
-        }
-        Kind::Renewer => {
-            return start(client, kind, SESSIONS, |client| {
-                Box::pin(sessions::renew(client))
-            });
-        }
-        Kind::Lock => {
-            return start(client, kind, SESSIONS, |client| {
-                Box::pin(sessions::lock(client))
-            });
-        }
-        Kind::Election => {
-            return start(client, kind, SESSIONS, |client| {
-                Box::pin(sessions::elect(client))
-            });
-        }
-        Kind::Token => {
-            return start(client, kind, 1, |client| {
-                Box::pin(watching::outlive_token(client))
-            });
-        }
-        Kind::Alarm => return start(client, kind, 1, |client| Box::pin(space::exhaust(client))),
-        Kind::MoveLeader => {
-            return start(client, kind, 1, |client| {
-                Box::pin(transfers::transfer(client))
-            });
-        }
+        Kind::Watch => return start(client, kind, SESSIONS, watching::watch),
+        Kind::Renewer => return start(client, kind, SESSIONS, sessions::renew),
+        Kind::Lock => return start(client, kind, SESSIONS, sessions::lock),
+        Kind::Election => return start(client, kind, SESSIONS, sessions::elect),
+        Kind::Token => return start(client, kind, 1, watching::outlive_token),
+        Kind::Alarm => return start(client, kind, 1, space::exhaust),
+        Kind::MoveLeader => return start(client, kind, 1, transfers::transfer),
     };
     // A deadline that passes while the node works on the call.
     if matches!(request, Request::Kv(_)) && client.one_in(8 * client.shared.plan.metadata) {
@@ -116,11 +93,11 @@ async fn act(client: &mut Client, kind: Kind) -> Option<()> {
 }
 
 /// Starts a session beside the client, unless the `most` of its kind run already.
-pub(super) fn start(
+pub(super) fn start<F: Future<Output = Option<()>> + Send + 'static>(
     client: &mut Client,
     kind: Kind,
     most: u32,
-    session: fn(Client) -> BoxFuture<'static, Option<()>>,
+    session: fn(Client) -> F,
 ) -> Option<()> {
     let shared = Arc::clone(&client.shared);
     {
@@ -131,7 +108,7 @@ pub(super) fn start(
         }
         *running += 1;
     }
-    let session = session(client.fork(client.identity.clone()));
+    let session = Box::pin(session(client.twin()));
     client.spawn(Box::pin(async move {
         session.await;
         shared
@@ -172,21 +149,9 @@ async fn own_write(client: &mut Client, key: String) -> Option<()> {
         ..Range::of(keys.clone())
     };
     let request = match client.below(5) {
-        0 => {
-            return watching::glance(
-                client,
-                Watcher {
-                    keys,
-                    ..Watcher::default()
-                },
-            )
-            .await;
-        }
+        0 => return watching::glance(client, plain_watcher(1, keys)).await,
         1 => Request::Stream(read),
-        2 => Request::Kv(Op::Txn(Txn {
-            then: vec![Op::Get(read)],
-            ..Txn::default()
-        })),
+        2 => Request::Kv(all_of(vec![Op::Get(read)])),
         _ => Request::Kv(Op::Get(read)),
     };
     client.call(request).await.map(drop)
@@ -213,13 +178,8 @@ async fn bulk(client: &mut Client) -> Option<()> {
                 0,
             ))
         });
-        let then = puts.collect();
-        client
-            .kv(Op::Txn(Txn {
-                then,
-                ..Txn::default()
-            }))
-            .await?;
+        let txn = all_of(puts.collect());
+        client.kv(txn).await?;
     }
     client.kv(Op::delete(Keys::below("bulk"))).await.map(drop)
 }

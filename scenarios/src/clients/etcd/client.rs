@@ -67,6 +67,18 @@ impl Client {
         }
     }
 
+    /// A fork with the same identity.
+    pub(super) fn twin(&mut self) -> Self {
+        self.fork(self.identity.clone())
+    }
+
+    /// A twin that calls this node.
+    pub(super) fn twin_at(&mut self, node: usize) -> Self {
+        let mut twin = self.twin();
+        twin.node = node;
+        twin
+    }
+
     /// Starts a task that the end of the run waits for.
     pub(super) fn spawn(&self, task: BoxFuture<'static, ()>) {
         let shared = Arc::clone(&self.shared);

@@ -283,12 +283,6 @@ impl Client {
     pub(super) fn invalid(&mut self) -> Op {
         let key = self.key();
         let put = self.plain_put(key.clone());
-        let all = |then| {
-            Op::Txn(Txn {
-                then,
-                ..Txn::default()
-            })
-        };
         match self.below(7) {
             0 => Op::Get(Range::default()),
             1 => Op::delete(Keys::default()),
@@ -301,9 +295,17 @@ impl Client {
                 lease: NO_SUCH_LEASE,
                 ..put
             }),
-            4 => all(vec![Op::Put(put.clone()), Op::Put(put)]),
-            5 => all(vec![Op::Put(put), Op::delete(Keys::below(&key[..1]))]),
-            _ => all(vec![Op::Get(Range::of(Keys::one(key))); 129]),
+            4 => all_of(vec![Op::Put(put.clone()), Op::Put(put)]),
+            5 => all_of(vec![Op::Put(put), Op::delete(Keys::below(&key[..1]))]),
+            _ => all_of(vec![Op::Get(Range::of(Keys::one(key))); 129]),
         }
     }
+}
+
+/// A transaction that performs these operations without a condition.
+pub(super) fn all_of(then: Vec<Op>) -> Op {
+    Op::Txn(Txn {
+        then,
+        ..Txn::default()
+    })
 }

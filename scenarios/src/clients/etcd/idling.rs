@@ -4,21 +4,18 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join, join_all};
 use quorate::runtime;
-use quorate_jepsen_style::check::etcd::{Keys, Op, Place, Put, Request, Response, Watcher};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Place, Put, Request, Response};
 
 use super::client::Client;
 use super::link::TIMEOUT;
 use super::sessions::{self, LASTING};
-use super::watching::Stream;
+use super::watching::{Stream, plain_watcher};
 
 /// Lets a watch, a stream of renewals, a lock and a campaign wait at each node for `time`.
 pub(super) async fn idle(root: &mut Client, time: Duration) {
     let mut waits: Vec<BoxFuture<'static, Option<()>>> = Vec::new();
     for node in 0..root.shared.links.len() {
-        let mut client = || Client {
-            node,
-            ..root.fork(root.identity.clone())
-        };
+        let mut client = || root.twin_at(node);
         waits.push(Box::pin(watch(client(), time)));
         waits.push(Box::pin(renew(client(), time)));
         waits.push(Box::pin(queue(
@@ -50,11 +47,7 @@ async fn watch(mut client: Client, time: Duration) -> Option<()> {
     let put = |client: &mut Client| Request::Kv(Op::Put(Put::of("idle", client.value(false), 0)));
     let (first, last, requires_leader) = (put(&mut client), put(&mut client), client.one_in(2));
     client.call_with_valid_token(first).await?;
-    let watcher = Watcher {
-        id: 1,
-        keys: Keys::one("idle"),
-        ..Watcher::default()
-    };
+    let watcher = plain_watcher(1, Keys::one("idle"));
     let mut stream = Stream::open(&mut client, watcher, requires_leader).await?;
     stream.follow(&client, time).await;
     client.call_with_valid_token(last).await;
@@ -76,7 +69,7 @@ async fn queue(
     leave: fn(Place) -> Request,
 ) -> Option<()> {
     let name = format!("idle{}", owner.shared.state().number());
-    let mut waiter = owner.fork(owner.identity.clone());
+    let mut waiter = owner.twin();
     let leases = [grant(&mut owner).await?, grant(&mut owner).await?];
     let [first, second] = leases.map(|lease| Place {
         name: name.clone(),

@@ -53,7 +53,7 @@ use parking_lot::Mutex;
 use quorate::runtime::{self, Instant};
 use quorate_jepsen_style::check::etcd::{
     Access, Admin, Conditions, Error, Excuses, Header, Keys, Op, Plain, Put, Range, Recording,
-    Request, Response, Txn,
+    Request, Response,
 };
 use quorate_sim::cluster::Dialer;
 use quorate_sim::seed::Seed;
@@ -64,6 +64,7 @@ pub use self::plan::{Limits, stated};
 pub(crate) use self::client::{PASSWORDS, ROOT};
 
 use self::client::{ANN, Client, Identity};
+use self::draws::all_of;
 use self::link::Link;
 use self::plan::Plan;
 use self::shared::{Phase, Shared, State, nanoseconds};
@@ -249,10 +250,7 @@ impl Traffic {
         let (nodes, wander) = (root.shared.links.len(), root.shared.plan.observers_wander);
         let observers = if wander { 2 } else { nodes };
         let needs_operator = space::needs_operator(root);
-        let mut at = |place: usize| Client {
-            node: place % nodes,
-            ..root.fork(Identity::User(ROOT))
-        };
+        let mut at = |place: usize| root.twin_at(place % nodes);
         let mut tasks: Vec<runtime::BoxFuture<'static, ()>> = Vec::new();
         for place in 0..observers {
             tasks.push(Box::pin(watching::observer(at(place))));
@@ -314,10 +312,7 @@ async fn insist(
 
 /// Reads each register, and then all of them in one transaction.
 async fn read_registers(client: &mut Client, deadline: Instant) -> Result<(), String> {
-    let all = Op::Txn(Txn {
-        then: registers::reads().into(),
-        ..Txn::default()
-    });
+    let all = all_of(registers::reads().into());
     for op in registers::reads().into_iter().chain([all]) {
         insist(client, Request::Kv(op), deadline).await?;
     }
@@ -331,10 +326,7 @@ async fn write_and_read_everywhere(client: &mut Client, deadline: Instant) -> Re
     let read = || Op::Get(Range::of(Keys::one("mark")));
     insist(client, Request::Kv(read()), deadline).await?;
     let readers = (0..client.shared.links.len()).map(|node| {
-        let mut reader = Client {
-            node,
-            ..client.fork(client.identity.clone())
-        };
+        let mut reader = client.twin_at(node);
         async move { reader.kv(read()).await }
     });
     join_all(readers).await;

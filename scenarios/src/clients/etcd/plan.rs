@@ -1,6 +1,5 @@
 //! What the seed draws for a run: kinds of requests, keys, sizes, and the limits of the nodes.
 
-use std::fmt;
 use std::time::Duration;
 
 use quorate_jepsen_style::random::Random;
@@ -182,13 +181,6 @@ impl Limits {
 
     pub(super) fn largest_revision(&self) -> Option<u64> {
         self.get(Self::REVISION_BYTES)
-    }
-}
-
-impl fmt::Display for Limits {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let limits = self.0.iter().map(|(name, value)| format!("{name}={value}"));
-        formatter.write_str(&limits.collect::<Vec<_>>().join(" "))
     }
 }
 

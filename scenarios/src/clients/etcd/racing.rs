@@ -6,9 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join;
-use quorate_jepsen_style::check::etcd::{Keys, Op, Put, Range, Txn};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Put, Range};
 
 use super::client::Client;
+use super::draws::all_of;
 
 const KEY: &str = "race";
 /// The writes of one race.
@@ -21,9 +22,9 @@ const RANGES: usize = 32;
 /// Writes at one node, and reads each acknowledged write at once at any node. Another client reads
 /// at the second node all the time.
 pub(super) async fn race(mut writer: Client) -> Option<()> {
-    let mut checker = writer.fork(writer.identity.clone());
+    let mut checker = writer.twin();
     checker.move_on();
-    let mut reader = checker.fork(checker.identity.clone());
+    let mut reader = checker.twin();
     let is_over = AtomicBool::new(false);
     let writing = async {
         let written = write_and_check(&mut writer, &mut checker).await;
@@ -63,10 +64,7 @@ fn read(serializable: bool) -> Op {
 fn any_read(client: &mut Client) -> Op {
     match client.below(4) {
         0 => read(true),
-        1 => Op::Txn(Txn {
-            then: vec![read(false); RANGES],
-            ..Txn::default()
-        }),
+        1 => all_of(vec![read(false); RANGES]),
         _ => read(false),
     }
 }

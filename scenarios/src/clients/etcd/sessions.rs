@@ -118,7 +118,7 @@ pub(super) async fn renew(mut client: Client) -> Option<()> {
     if client.one_in(6) && client.shared.phase() == Phase::Faults {
         let count = client.below(MANY_LEASES);
         let grants = (0..count).map(|_| {
-            let mut client = client.fork(client.identity.clone());
+            let mut client = client.twin();
             async move { grant(&mut client, ttl).await }
         });
         let grants: Vec<_> = grants.collect();
@@ -140,7 +140,7 @@ pub(super) async fn renew(mut client: Client) -> Option<()> {
 /// lease must spare the new one.
 async fn grant_again(mut client: Client) -> Option<()> {
     let id = client.shared.state().number();
-    let mut revoker = client.fork(client.identity.clone());
+    let mut revoker = client.twin();
     let mut asked = runtime::now();
     client.call(Request::Grant(id, 2)).await?;
     for _ in 0..3 {
@@ -191,21 +191,16 @@ pub(super) async fn lock(mut client: Client) -> Option<()> {
 
 /// Looks at the election, or campaigns in it, proclaims and resigns.
 pub(super) async fn elect(mut client: Client) -> Option<()> {
-    match client.below(5) {
-        0 => {
-            return client
-                .call(Request::Observe(ELECTION.to_owned()))
-                .await
-                .map(drop);
-        }
-        1 => {
-            return client
-                .call(Request::Leader(ELECTION.to_owned()))
-                .await
-                .map(drop);
-        }
-        _ => {}
-    }
+    let question = match client.below(5) {
+        0 => Request::Observe(ELECTION.to_owned()),
+        1 => Request::Leader(ELECTION.to_owned()),
+        _ => return campaign(client).await,
+    };
+    client.call(question).await.map(drop)
+}
+
+/// Campaigns, proclaims a value as the leader, and resigns.
+async fn campaign(mut client: Client) -> Option<()> {
     let mut place = place(&mut client, ELECTION).await?;
     place.value = client.value(false);
     let (_, Response::Place(_, created)) = client.call(Request::Campaign(place.clone())).await?

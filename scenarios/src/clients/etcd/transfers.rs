@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate::runtime;
-use quorate_jepsen_style::check::etcd::{Keys, Op, Request, Response, Watcher};
+use quorate_jepsen_style::check::etcd::{Keys, Op, Request, Response};
 
 use super::client::Client;
 use super::sessions;
-use super::watching::{Stream, TURN};
+use super::watching::{Stream, TURN, plain_watcher};
 
 /// The seconds of a lease that outlasts the transfers of a session.
 const TTL: i64 = 60;
@@ -75,11 +75,7 @@ async fn hand_over(client: &mut Client) -> Option<()> {
     let (_, heir) = *client.random.among(&members)?;
 
     let key = client.key();
-    let watcher = Watcher {
-        id: 1,
-        keys: Keys::one(&key),
-        ..Watcher::default()
-    };
+    let watcher = plain_watcher(1, Keys::one(&key));
     let mut stream = Stream::open(client, watcher, true).await?;
     stream.next(client).await;
     let put = client.plain_put(key);

@@ -1,7 +1,7 @@
 //! Changes of Ann's rights, and the calls of Ann and of clients without a user.
 
 use quorate_jepsen_style::check::etcd::{
-    Access, Admin, Keys, Message, Op, Plain, Put, Range, Request, Watcher,
+    Access, Admin, Keys, Message, Op, Plain, Put, Range, Request,
 };
 
 use super::actions::SESSIONS;
@@ -9,7 +9,7 @@ use super::actions::{kubernetes, start};
 use super::client::{ANN, Client, Identity, PASSWORDS, ROOT};
 use super::draws::FOLDERS;
 use super::sessions;
-use super::watching::{self, Stream, TURN};
+use super::watching::{self, Stream, TURN, plain_watcher};
 use crate::scenario::RequestKind as Kind;
 
 /// The roles that Ann gets and loses.
@@ -38,11 +38,7 @@ async fn perform(client: &mut Client, changes: Vec<Admin>) {
 /// Ann logs in and watches each folder before the changes. Afterwards she reads and writes with
 /// the same token, and root writes into each folder.
 async fn change_while_ann_works(root: &mut Client, changes: Vec<Admin>) -> Option<()> {
-    let watcher = |place: usize| Watcher {
-        id: place as i64 + 1,
-        keys: Keys::below(FOLDERS[place]),
-        ..Watcher::default()
-    };
+    let watcher = |place: usize| plain_watcher(place as i64 + 1, Keys::below(FOLDERS[place]));
     let mut watching = root.fork(Identity::User(ANN));
     let Some(mut stream) = Stream::open(&mut watching, watcher(0), false).await else {
         perform(root, changes).await;
@@ -150,11 +146,7 @@ pub(super) async fn restricted(root: &mut Client) -> Option<()> {
         14..18 => of_root(client),
         18 => Request::Admin(question(client)),
         19..22 => return use_lease(root, client, key).await,
-        _ => {
-            return start(client, Kind::Restricted, SESSIONS, |client| {
-                Box::pin(watching::watch(client))
-            });
-        }
+        _ => return start(client, Kind::Restricted, SESSIONS, watching::watch),
     };
     client.call(request).await.map(drop)
 }

@@ -166,10 +166,8 @@ pub(super) async fn observer(mut client: Client) {
     let observed = || shared.state().observed;
     while !is_over(observed()) {
         let all = Watcher {
-            id: 1,
-            keys: Keys::all(),
             start: seen + 1,
-            ..Watcher::default()
+            ..plain_watcher(1, Keys::all())
         };
         let leaves = runtime::now() + STAYS;
         let stays = || {
@@ -216,6 +214,15 @@ fn learn(client: &Client, events: Vec<Event>) -> i64 {
     }
     state.observed = known.max(last);
     last
+}
+
+/// A watcher of all changes of these keys from now on.
+pub(super) fn plain_watcher(id: i64, keys: Keys) -> Watcher {
+    Watcher {
+        id,
+        keys,
+        ..Watcher::default()
+    }
 }
 
 fn watcher(client: &mut Client, id: i64) -> Watcher {
@@ -281,7 +288,7 @@ pub(super) async fn watch(mut client: Client) -> Option<()> {
 async fn catch_up_under_load(client: &mut Client, stream: &mut Stream) -> i64 {
     const LAST_ID: i64 = 4;
     for _ in 0..3 {
-        let mut writer = client.fork(client.identity.clone());
+        let mut writer = client.twin();
         client.spawn(Box::pin(async move {
             for _ in 0..4 {
                 let key = writer.key();
@@ -298,10 +305,8 @@ async fn catch_up_under_load(client: &mut Client, stream: &mut Stream) -> i64 {
         oldest.max(state.newest - revisions)
     };
     let ahead = Watcher {
-        id: 2,
-        keys: Keys::between("a", "\0"),
         start: start_before(client, 0),
-        ..Watcher::default()
+        ..plain_watcher(2, Keys::between("a", "\0"))
     };
     stream.send(client, Message::Create(ahead));
     for id in 3..=LAST_ID {
@@ -338,11 +343,7 @@ pub(super) async fn outlive_token(mut client: Client) -> Option<()> {
     runtime::sleep(life / 10).await;
     client.identity = Identity::Holder(client.login(ROOT).await?);
     let keys = Keys::one(client.key());
-    let watcher = |id| Watcher {
-        id,
-        keys: keys.clone(),
-        ..Watcher::default()
-    };
+    let watcher = |id| plain_watcher(id, keys.clone());
     let mut stream = Stream::open(&mut client, watcher(1), false).await?;
     stream.follow(&client, life + life / 4).await;
     client.kv(Op::Get(Range::of(keys.clone()))).await;

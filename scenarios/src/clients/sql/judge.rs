@@ -50,12 +50,7 @@ impl Record {
         let calls = BTreeMap::from_iter(self.calls.iter().map(|call| (call.number(), call)));
         let call = |row: &Vec<String>| calls.get(&row.first()?.parse().ok()?).copied();
         let commits: Option<Vec<&Call>> = rows.iter().map(call).collect();
-        let invented = || {
-            blame(
-                audit,
-                "the table of commits has a commit of no client".to_owned(),
-            )
-        };
+        let invented = || blame(audit, "the table of commits has a commit of no client");
         let commits = commits.ok_or_else(invented)?;
         let places = places(&self.calls, &commits)
             .map_err(|report| report.citing([&audit.operation], "read the table of commits"))?;
@@ -100,7 +95,7 @@ impl Record {
 }
 
 /// A failure that shows a call with its statements.
-pub(super) fn blame(call: &Call, reason: String) -> Report {
+pub(super) fn blame(call: &Call, reason: impl Into<String>) -> Report {
     let statements = call.statements.iter().map(|it| format!("  {}", it.sql));
     let requests = call
         .script
@@ -130,10 +125,7 @@ fn line(call: &Call) -> String {
 fn errors(record: &Record, call: &Call) -> Result<(), Report> {
     let Some(Error { code, message }) = &call.error else {
         return match call.is("use-dropped") {
-            true => Err(blame(
-                call,
-                "the token of a dropped database works".to_owned(),
-            )),
+            true => Err(blame(call, "the token of a dropped database works")),
             false => Ok(()),
         };
     };
@@ -162,7 +154,7 @@ fn places(calls: &[Call], commits: &[&Call]) -> Result<BTreeMap<u32, usize>, Rep
     let mut places = BTreeMap::new();
     for (place, call) in commits.iter().enumerate() {
         if places.insert(call.number(), place).is_some() {
-            return Err(blame(call, "a transaction has committed twice".to_owned()));
+            return Err(blame(call, "a transaction has committed twice"));
         }
     }
     for call in calls {
@@ -171,7 +163,7 @@ fn places(calls: &[Call], commits: &[&Call]) -> Result<BTreeMap<u32, usize>, Rep
             (Outcome::Failed, true) => "a transaction has committed although it has failed",
             _ => continue,
         };
-        return Err(blame(call, reason.to_owned()));
+        return Err(blame(call, reason));
     }
     Ok(places)
 }
@@ -180,10 +172,7 @@ fn ids(calls: &[Call], commits: &[&Call]) -> Result<(), Report> {
     let mut committed = BTreeSet::new();
     for call in commits {
         if call.id.is_some_and(|id| !committed.insert(id)) {
-            return Err(blame(
-                call,
-                "two transactions have committed with one id".to_owned(),
-            ));
+            return Err(blame(call, "two transactions have committed with one id"));
         }
     }
     for call in calls {

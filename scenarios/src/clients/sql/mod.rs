@@ -97,7 +97,7 @@ impl Clients {
         cluster.send_errands(operator::errand(Arc::clone(&recorder), cluster.dialer()));
 
         let options = cluster.options();
-        let machines = (1..=options.nodes + options.reserve).map(HostId::new);
+        let machines = options.machines();
         let machines = machines.filter(|host| !cluster.is_worker(*host));
         let ports = |timeout| {
             Vec::from_iter(
