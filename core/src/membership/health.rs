@@ -223,9 +223,9 @@ impl Health {
             .or_insert_with(|| NodeHealth::new(arrival, now));
     }
 
-    /// Takes over the silences that this node has seen in an `earlier` term, if that ended less than
-    /// `policy.standby_loss` before `now`. Otherwise no node is lost for long while leaders change.
-    /// A node still has the usual time for its first response.
+    /// Takes over the silences that this node has seen in an `earlier` term, if that ended less
+    /// than `policy.standby_loss` before `now`. Otherwise no node is lost for long while leaders
+    /// change. A node still has the usual time for its first response.
     pub fn resume(&mut self, (earlier, ended): &(Self, Instant), policy: &Policy, now: Instant) {
         if now.since(*ended) >= policy.standby_loss {
             return;

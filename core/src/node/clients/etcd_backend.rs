@@ -371,7 +371,7 @@ impl Backend for EtcdBackend {
     }
 
     fn term(&self) -> Term {
-        let term = self.replica.term();
+        let term = self.replica.durable_term();
         Term(self.named_term.fetch_max(term, Ordering::SeqCst).max(term))
     }
 

@@ -19,7 +19,7 @@ use super::status_board::StatusBoard;
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::membership::assessment::Assessment;
-use crate::membership::health::Arrival;
+use crate::membership::health::{Arrival, Health};
 use crate::membership::plan::{Plan, Step, by_name};
 use crate::membership::planner::{Configuration, OwnTerm, RaftFacts, plan_assessed};
 use crate::membership::policy::Policy;

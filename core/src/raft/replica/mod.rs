@@ -292,6 +292,16 @@ impl Replica {
             .unwrap_or(0)
     }
 
+    /// The term of the vote on the disk, or 0 while Raft does not run. A later term in memory is
+    /// lost if its write fails, and the cluster may never get there.
+    #[must_use]
+    pub fn durable_term(&self) -> u64 {
+        let term = |raft: &NodeRaft| raft.metrics().borrow().vote.leader_id.term;
+        self.instance
+            .with(|instance| term(&instance.raft))
+            .unwrap_or(0)
+    }
+
     /// The membership that Raft uses, which may not be committed.
     #[must_use]
     pub fn membership(&self) -> Option<StoredMembership> {
