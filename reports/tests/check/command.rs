@@ -412,3 +412,12 @@ fn a_checker_without_a_search_respects_its_time_limit() {
     let (code, line) = check("set", &["--timeout", "500ms"], &history);
     assert_eq!((code, &line["verdict"]), (2, &"unknown".into()), "{line}");
 }
+
+#[test]
+fn shrinking_blames_the_operation_of_the_whole_history() {
+    let file = file("shrunk.jsonl", &(GOOD.repeat(9) + &bad()));
+    let [whole, shrunk] = [&[][..], &["--shrink"]].map(|it| check("register", it, &file).1);
+    let lines = |line: &Value| line["evidence"].as_array().expect("a list").clone();
+    assert!(lines(&shrunk).starts_with(&lines(&whole)), "{shrunk}");
+    assert!(lines(&shrunk).len() > lines(&whole).len());
+}

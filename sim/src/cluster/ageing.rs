@@ -38,7 +38,10 @@ impl<E: Engine> Cluster<'_, E> {
         if !self.options.ages {
             return Ok(());
         }
-        self.outlive_sql().transpose()?;
+        if self.sql.probe_token.is_some() {
+            let failed = || NotYet::Aged("a request of SQL has failed".to_owned());
+            self.outlive_sql().ok_or_else(failed)??;
+        }
         let mut rng = self.world.seed().labelled("switched off").rng();
         // Each leap has its days, and whether the nodes are off. Certificates that are lost on day
         // 100 are renewed apart from the others, so that no restart for one hides another.
@@ -99,7 +102,7 @@ impl<E: Engine> Cluster<'_, E> {
         Ok(())
     }
 
-    /// `None` without SQL, or if a request fails. The count `aged-sql` shows that all was judged.
+    /// `None` if a request fails.
     fn outlive_sql(&mut self) -> Option<Result<(), NotYet>> {
         let wrong = |why: String| Some(Err(NotYet::Aged(why)));
         let run = |sql| json!({"requests": [{"type": "sequence", "sql": sql}]});

@@ -28,7 +28,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// When a node does not read those writes within `bound`, which long links stretch.
     pub fn returns_quietly(&mut self, bound: Duration) -> Result<(), NotYet> {
         let mut rng = self.world.seed().labelled("quiet").rng();
-        let is_sound = self.damaged.is_empty() && self.nodes.len() >= 3;
+        let is_sound = self.damaged.is_empty() && self.voter_sets().iter().all(|it| it.count >= 3);
         let is_drawn = is_sound && !self.options.kubernetes && rng.random_ratio(1, 3);
         let Some(leader) = self.leader().filter(|_| is_drawn) else {
             return Ok(());
@@ -39,7 +39,9 @@ impl<E: Engine> Cluster<'_, E> {
         );
         let away = hosts[usize::from(hosts[0].number() == leader)];
         let _ = self.world.kill(away);
-        let written = i64::from(self.put_many(leader, WRITES));
+        if self.put_many(leader, WRITES) < WRITES {
+            return Err(NotYet::WriteFails(format!("only {away} is away")));
+        }
         self.advance(RETRY);
         let stops_all = rng.random_ratio(1, 3);
         for &host in hosts.iter().filter(|it| stops_all || **it == away) {
@@ -60,7 +62,7 @@ impl<E: Engine> Cluster<'_, E> {
                     .world
                     .run(host, bound, async move { kv.range(all).await })
                 {
-                    Some(Ok(found)) if found.get_ref().count >= written => break,
+                    Some(Ok(found)) if found.get_ref().count == i64::from(WRITES) => break,
                     Some(Err(_)) if self.world.now() < deadline => self.advance(RETRY),
                     _ => {
                         return Err(NotYet::Unchanged(

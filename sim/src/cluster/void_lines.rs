@@ -37,7 +37,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// converged. The count `void-line-refused` shows that the attempt was made.
     ///
     /// # Errors
-    /// When the machine is admitted.
+    /// When the machine is admitted, or is not refused for its token.
     pub fn refuses_void_line(&mut self) -> Result<(), NotYet> {
         let mut flaws = vec![Flaw::Revoked, Flaw::OtherName, Flaw::SpareOnly];
         // After a clock was ahead, the cluster's time stands until the clocks have caught up.
@@ -51,7 +51,7 @@ impl<E: Engine> Cluster<'_, E> {
         };
         let made = self.world.run(leader, TIMEOUT, void_line(node, flaw));
         let Some(line) = made.flatten() else {
-            return Ok(());
+            return Err(NotYet::Unchanged(leader, "made a join line"));
         };
         let config = self.intruder_config();
         self.start_intruders();
@@ -64,7 +64,12 @@ impl<E: Engine> Cluster<'_, E> {
             Some(Err(why)) if why.contains("token") => {
                 self.world.count(Place::World, "void-line-refused", why);
             }
-            _ => {}
+            _ => {
+                return Err(NotYet::Unchanged(
+                    leader,
+                    "refused a void line for its token",
+                ));
+            }
         }
         Ok(())
     }

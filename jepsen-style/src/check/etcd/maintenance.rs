@@ -63,6 +63,13 @@ pub(super) fn judge(judge: &Judge<'_>, call: &Call) -> Result<(), String> {
         (Request::Plain(Plain::Snapshot), Ok((_, Response::Flag(false)))) => {
             Err("the backup does not match its checksum".to_owned())
         }
+        (Request::Plain(Plain::Health), Ok((_, Response::Flag(false))))
+            if !judge
+                .excuses
+                .cover_path(&call.node, (call.began, call.ended)) =>
+        {
+            Err("the node calls itself unhealthy, and no fault was on its path".to_owned())
+        }
         (Request::Plain(Plain::Members), Ok((_, Response::Ids(ids)))) if ids.is_empty() => {
             Err("the list of members is empty".to_owned())
         }

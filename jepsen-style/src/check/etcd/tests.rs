@@ -502,6 +502,20 @@ fn put_succeeds_neither_under_an_alarm_nor_beyond_the_quota() {
 }
 
 #[test]
+fn unhealthy_node_needs_a_fault() {
+    let verdict = |excuses| {
+        let reply = (Header::default(), Response::Flag(false));
+        let mut story = Story::twice_written().call(Request::Plain(Plain::Health), Ok(reply));
+        story.recording.conditions.excuses = excuses;
+        story.at(3).recording.judge().verdict
+    };
+    assert_eq!(
+        [Excuses::Unknown, Excuses::NONE].map(verdict),
+        [Verdict::Pass, Verdict::Fail]
+    );
+}
+
+#[test]
 fn automatic_compaction_is_neither_early_nor_late() {
     let verdict = |compacted| {
         let mut story = Story::twice_written().after(9 * SECOND);

@@ -63,7 +63,8 @@ pub(crate) fn judge(
         order: None,
     });
     let is_told = plan.output == Output::Text && judged.report.verdict == Verdict::Fail;
-    let is_shown = is_told || plan.page.is_some();
+    // The report of a shrunk history lists its own operations.
+    let is_shown = is_told && !plan.settings.shrink || plan.page.is_some();
     Ok(Verdicts {
         operations: history.len(),
         document: is_shown.then(|| Box::new(document(file, &history, &judged))),

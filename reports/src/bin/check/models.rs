@@ -133,21 +133,21 @@ fn linear<M: Model>(model: M, history: &History, settings: &Settings) -> Judged 
     }
 }
 
-/// The report on the operations that cause a failure. If the time has ended, `report` stays.
-fn shrunk<M: Model>(checker: &Linearizability<M>, history: &History, report: Report) -> Report {
+/// Adds the operations that cause a failure, unless the time has ended. All numbers of operations
+/// in the report stay those of the whole history.
+fn shrunk<M: Model>(checker: &Linearizability<M>, history: &History, mut report: Report) -> Report {
     let small = checker.shrink(history, 2000);
-    let mut shrunk = guarded(checker, &small);
-    if shrunk.verdict != Verdict::Fail {
+    if guarded(checker, &small).verdict != Verdict::Fail {
         return report;
     }
-    shrunk.evidence.push(format!(
+    report.evidence.push(format!(
         "The operations that cause the failure ({} of {}):",
         small.len(),
         history.len()
     ));
     let lines = small.operations().iter();
-    shrunk
+    report
         .evidence
         .extend(lines.map(|operation| format!("  {operation}")));
-    shrunk
+    report
 }

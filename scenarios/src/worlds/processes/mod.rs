@@ -53,7 +53,7 @@ pub use self::program::Program;
 use self::cluster::Cluster;
 use self::tracer::Tracer;
 use crate::clients::heal::Heal;
-use crate::scenario::{Scenario, Setup};
+use crate::scenario::{Listed, Scenario, Setup};
 use crate::worlds::disturb::disturb;
 use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
 
@@ -78,7 +78,11 @@ pub fn needs_filter(scenario: &Scenario) -> bool {
     FILTERED.iter().any(|kind| {
         faults.swarm && !faults.except.contains(kind)
             || faults.draw.contains(kind)
-            || scenario.listed.iter().any(|listed| listed.kind == *kind)
+            || scenario
+                .listed
+                .iter()
+                .flat_map(Listed::sequence)
+                .any(|listed| listed.kind == *kind)
     })
 }
 

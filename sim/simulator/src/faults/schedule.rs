@@ -194,7 +194,12 @@ impl Iterator for Schedule {
         if std::mem::take(&mut self.first) {
             after = after.min(FIRST);
         }
-        let (on, variant) = (self.targets(kind)?, self.variant());
+        let Some(on) = self.targets(kind) else {
+            // The cluster can spare no machine for this kind. The other kinds go on.
+            self.options.faults.retain(|(other, _)| *other != kind);
+            return self.next();
+        };
+        let variant = self.variant();
         Some(Planned {
             after,
             kind,
