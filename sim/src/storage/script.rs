@@ -31,7 +31,8 @@ const ENTRIES: usize = 80;
 const SCHEMA: &str = "
     CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, x);
     CREATE TABLE child (t REFERENCES t ON DELETE CASCADE, x, noise DEFAULT (randomblob(8)), at DEFAULT CURRENT_TIMESTAMP);
-    CREATE TRIGGER copy AFTER INSERT ON t BEGIN INSERT INTO child (t, x) VALUES (new.id, length(new.x)); END;";
+    CREATE TRIGGER copy AFTER INSERT ON t BEGIN INSERT INTO child (t, x) VALUES (new.id, length(new.x));
+        SELECT CASE new.x WHEN '; END;' THEN 1 END; END;";
 
 /// Everything that does not depend on time or chance.
 const ROWS: &str = "SELECT

@@ -45,6 +45,8 @@ struct Tables<'a, 'h> {
     certificates: Vec<rows::IssuedCertificate>,
     /// The CAs and keys on the disk of each node, also of a removed one.
     disks: BTreeMap<NodeId, KeyReport>,
+    /// The generations whose key a removed member had when a rotation was asked for.
+    exposed: BTreeSet<u64>,
 }
 
 /// Runs the history of a seed. The error tells the first broken promise.
@@ -76,6 +78,7 @@ fn run(history: &mut History<'_>, follower: &History<'_>) -> Result<(), End> {
         tokens: BTreeMap::new(),
         certificates: Vec::new(),
         disks: BTreeMap::new(),
+        exposed: BTreeSet::new(),
     };
     tables.apply(Body::ClusterInit(rows::ClusterInit {
         cluster_id: 1,
@@ -133,7 +136,12 @@ impl Tables<'_, '_> {
     fn fill(&mut self) -> Result<(), End> {
         let id = self.history.one_of(&[1, 2, 3]);
         let name = id.to_string();
-        let body = match self.history.rng.random_range(0..8) {
+        let body = match self.history.rng.random_range(0..9) {
+            8 => Body::Alarm(api::AlarmRequest {
+                action: self.history.one_of(&[1, 2]),
+                member_id: self.members.keys().copied().max().unwrap_or(LEADER),
+                alarm: api::AlarmType::Nospace.into(),
+            }),
             0 => Body::LeaseGrant(rows::LeaseGrant {
                 id,
                 ttl_seconds: 60,
@@ -328,7 +336,14 @@ impl Tables<'_, '_> {
     fn certify(&mut self) -> Result<(), End> {
         let name = self.history.one_of(&["ann", "bob"]).to_owned();
         match self.history.rng.random_range(0..7) {
-            0 => drop(self.change_keys(Change::Request(rows::RotationRequest::default()))?),
+            0 => {
+                let disks = self
+                    .removed
+                    .iter()
+                    .filter_map(|id| self.disks.get(&NodeId(*id)));
+                self.exposed.extend(disks.map(|disk| disk.holds));
+                self.change_keys(Change::Request(rows::RotationRequest::default()))?;
+            }
             1..4 => {
                 let new = rows::IssuedCertificate {
                     serial: self.unique(),
@@ -440,6 +455,13 @@ impl Tables<'_, '_> {
             keys.authorities()
                 .any(|cas| cas.generation == it.generation)
         });
+        let is_safe = keys.rotation.is_some() || !self.exposed.contains(&keys.generation());
+        demand!(is_safe, "a rotation has kept the key of a removed member");
+        let is_orphan = |alarm: &api::AlarmMember| self.removed.contains(&alarm.member_id);
+        demand!(
+            !state::alarms(stored)?.iter().any(is_orphan),
+            "an alarm outlives its member"
+        );
         let undated = |row| Member {
             admitted_index: 0,
             admitted_at_ms: 0,

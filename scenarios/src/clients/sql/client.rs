@@ -25,6 +25,9 @@ const LONG: (usize, Duration) = (30, Duration::from_millis(500));
 /// The longest pause between two transactions of a stream. A node allows 60 s.
 const LONGEST_PAUSE: Duration = Duration::from_secs(50);
 
+/// The pause of a client that only reads.
+const READ_EVERY: Duration = Duration::from_millis(400);
+
 pub(super) struct Client {
     recorder: Arc<Recorder>,
     clock: Clock,
@@ -34,6 +37,8 @@ pub(super) struct Client {
     process: u32,
     /// A transaction id that the next call uses again, or asks for.
     earlier_id: Option<u32>,
+    /// Whether the client never takes the write turn.
+    is_reader: bool,
 }
 
 impl Client {
@@ -52,6 +57,7 @@ impl Client {
             stream,
             random,
             earlier_id: None,
+            is_reader: false,
         }
     }
 
@@ -76,6 +82,18 @@ impl Client {
             self.recorder.state().draws_left = left;
             let workload = self.random.among(&settings.workloads).copied();
             Box::pin(self.call(workload.expect("a run with SQL has a workload"), scripts)).await;
+        }
+    }
+
+    /// Reads at one node until the heal. At a deposed leader any other client soon hangs in a
+    /// write.
+    pub(super) async fn read(mut self, workload: SqlWorkload) {
+        self.is_reader = true;
+        while !self.recorder.heal.has_happened() && self.recorder.state().draws_left > 0 {
+            runtime::sleep(READ_EVERY).await;
+            let call = self.begin();
+            let transaction = Transaction::draw(workload, false, call.number(), &mut self.random);
+            self.transact(call, transaction).await;
         }
     }
 
@@ -230,7 +248,8 @@ impl Client {
         has_ended: &mut bool,
     ) -> Result<(), Error> {
         // A plain BEGIN takes the write turn, also if nothing is written.
-        let begin = match transaction.writes || self.one_in(2) && transaction.function != "audit" {
+        let may_take_turn = !self.is_reader && transaction.function != "audit";
+        let begin = match transaction.writes || self.one_in(2) && may_take_turn {
             true => "BEGIN",
             false => "BEGIN TRANSACTION READONLY",
         };

@@ -124,7 +124,11 @@ impl Clients {
             let work = |client: Client| {
                 runtime::spawn(client.work(settings.clone(), scripts, time.healed))
             };
-            let works = Vec::from_iter(clients.into_iter().map(work));
+            let mut works = Vec::from_iter(clients.into_iter().map(work));
+            for port in &ports {
+                let reader = client(&vec![port.clone()], 0);
+                works.push(runtime::spawn(reader.read(settings.workloads[0])));
+            }
             join_all(works).await;
             if !time.idle.is_zero() {
                 // The last transfer of leadership would excuse the waits.
