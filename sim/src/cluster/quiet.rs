@@ -19,6 +19,8 @@ use crate::world::{SimulatedTime as _, World as _};
 
 /// More entries than a short log keeps.
 const WRITES: u32 = 200;
+/// After this pause the leader's snapshot has the last write too.
+const SETTLED: Duration = Duration::from_millis(2_500);
 
 impl<E: Engine> Cluster<'_, E> {
     /// In one run of three, lets a follower miss some writes, and then starts it or all nodes
@@ -42,7 +44,7 @@ impl<E: Engine> Cluster<'_, E> {
         if self.put_many(leader, WRITES) < WRITES {
             return Err(NotYet::WriteFails(format!("only {away} is away")));
         }
-        self.advance(RETRY);
+        self.advance(SETTLED);
         let stops_all = rng.random_ratio(1, 3);
         for &host in hosts.iter().filter(|it| stops_all || **it == away) {
             let _ = self.world.crash(host, CrashMode::Torn);
