@@ -616,7 +616,8 @@
       row.insertCell().textContent = value;
     }
     detail.replaceChildren(head, table);
-    detail.style.left = `${Math.max(0, Math.min(width - detail.offsetWidth, left))}px`;
+    // The browser keeps the box on the page, also while the window shrinks.
+    detail.style.left = `clamp(0px, ${left}px, 100% - ${detail.offsetWidth}px)`;
     detail.style.top = `${top + detail.offsetHeight > height ? Math.max(0, top - detail.offsetHeight - 34) : top}px`;
   }
 

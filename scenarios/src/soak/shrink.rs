@@ -116,11 +116,17 @@ pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) 
 }
 
 /// The ways in which a run has failed, each in a few words that hold no number or name. A broken
-/// invariant comes first, because the other failures tend to follow from it.
+/// invariant comes first, because the other failures tend to follow from it. An error
+/// without a fault comes last for the same reason.
 fn failures(run: &Run) -> Vec<String> {
     let parts = run.judged.parts.iter();
     let mut failed = Vec::from_iter(parts.filter(|(_, part)| part.verdict == Verdict::Fail));
-    failed.sort_by_key(|(check, _)| *check != "invariants");
+    failed.sort_by_key(|(check, part)| {
+        (
+            *check != "invariants",
+            part.reason.contains("no fault was on its path"),
+        )
+    });
     let kind = |check: &str, reason: &str| match check {
         "invariants" | "liveness" => format!("{check}: {}", first_words(reason)),
         // These reasons describe one operation. Only its kind stays the same from run to run.
@@ -366,6 +372,7 @@ impl Shrinker {
             self.attempt(|scenario| scenario.faults.points = Some(false));
         }
         self.attempt(|scenario| scenario.disaster = None);
+        self.attempt(|scenario| scenario.workload.authentication = Some(false));
         self.attempt(|scenario| scenario.cluster.kubernetes = false);
         self.attempt(|scenario| scenario.cluster.reserve = Some(0));
         while self.attempt(|scenario| scenario.workload.clients /= 2) {}

@@ -67,7 +67,9 @@ fn assert_fits_the_source(table: &Table) {
     for (name, bug) in &table.0 {
         if let Some(scenario) = bug.scenario() {
             assert!(
-                scenario == ANY_SCENARIO || catalog::find(scenario).is_some(),
+                scenario == ANY_SCENARIO
+                    || catalog::find(scenario).is_some()
+                    || root().join(scenario).is_file(),
                 "[{name}]: no scenario {scenario}"
             );
         }

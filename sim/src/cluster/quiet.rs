@@ -19,6 +19,8 @@ use crate::world::{SimulatedTime as _, World as _};
 
 /// More entries than a short log keeps.
 const WRITES: u32 = 200;
+/// So many writes pass within one timeout, also with the smallest batches on the longest links.
+const GROUP: u32 = 20;
 /// After this pause the leader's snapshot has the last write too.
 const SETTLED: Duration = Duration::from_millis(2_500);
 
@@ -41,7 +43,8 @@ impl<E: Engine> Cluster<'_, E> {
         );
         let away = hosts[usize::from(hosts[0].number() == leader)];
         let _ = self.world.kill(away);
-        if self.put_many(leader, WRITES) < WRITES {
+        let mut groups = (0..WRITES).step_by(GROUP as usize);
+        if groups.any(|first| self.put_numbered(leader, first..first + GROUP) < GROUP) {
             return Err(NotYet::WriteFails(format!("only {away} is away")));
         }
         self.advance(SETTLED);

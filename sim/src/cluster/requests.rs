@@ -187,6 +187,11 @@ impl<E: Engine> Cluster<'_, E> {
     /// Writes `count` values through a node at once, each under another key. Returns how many were
     /// acknowledged.
     pub fn put_many(&mut self, number: u16, count: u32) -> u32 {
+        self.put_numbered(number, 0..count)
+    }
+
+    /// The same for the keys with these numbers.
+    pub(super) fn put_numbered(&mut self, number: u16, keys: std::ops::Range<u32>) -> u32 {
         let responded = self.on(number, |replica| async move {
             let put = |index: u32| {
                 let body = Body::Put(put_request(&format!("many{index}"), "value"));
@@ -194,7 +199,7 @@ impl<E: Engine> Cluster<'_, E> {
                 runtime::spawn(async move { replica.command(body).await.is_ok() })
             };
             let mut acknowledged = 0;
-            for task in (0..count).map(put).collect::<Vec<_>>() {
+            for task in keys.map(put).collect::<Vec<_>>() {
                 acknowledged += u32::from(task.await == Ok(true));
             }
             acknowledged
