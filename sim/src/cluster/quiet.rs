@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use quorate::proto::etcdserverpb::RangeRequest;
 use quorate::proto::etcdserverpb::kv_client::KvClient;
+use quorate::proto::store::LeaseRevoke;
+use quorate::proto::store::command::Body;
 use rand::RngExt as _;
 
 use super::{Cluster, RETRY};
@@ -41,6 +43,7 @@ impl<E: Engine> Cluster<'_, E> {
             self.nodes.clone(),
             bound.max(self.options.latency() * 2 * LATENCIES),
         );
+        self.revoke_leases(bound);
         let away = hosts[usize::from(hosts[0].number() == leader)];
         let _ = self.world.kill(away);
         let mut groups = (0..WRITES).step_by(GROUP as usize);
@@ -81,5 +84,21 @@ impl<E: Engine> Cluster<'_, E> {
         self.world
             .count(Place::World, "returned-quietly", String::new());
         self.converge(bound * 6)
+    }
+
+    /// Ends the leases that clients have left. Their checkpoints are writes too.
+    fn revoke_leases(&mut self, bound: Duration) {
+        let Some((host, node)) = self.leading_node() else {
+            return;
+        };
+        let _ = self.world.run(host, bound, async move {
+            for lease in node.counted_leases().await.unwrap_or_default() {
+                let revoke = LeaseRevoke {
+                    id: lease.0,
+                    ..LeaseRevoke::default()
+                };
+                let _ = node.replica().command(Body::LeaseRevoke(revoke)).await;
+            }
+        });
     }
 }
