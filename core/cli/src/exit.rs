@@ -45,6 +45,12 @@ impl Failure {
         Self { exit, message }
     }
 
+    /// The same failure with a changed message.
+    #[must_use]
+    pub fn reworded(self, change: impl FnOnce(&str) -> String) -> Self {
+        Self::new(self.exit, change(&self.message))
+    }
+
     /// Reports invalid arguments. `errors` names each of them.
     pub fn usage(errors: &[String]) -> Self {
         Self::new(Exit::Usage, errors.join("\n       "))

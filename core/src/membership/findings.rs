@@ -1,15 +1,18 @@
 //! Finds problems in the status of a cluster, and says what to do about them.
 //!
-//! A finding never changes the exit code of `quorate status`: the cluster still takes writes. The
-//! table of findings in `core/docs/operations.md` has the same thresholds.
+//! The findings are ordered by urgency, so the advice of the first one is the operator's next step.
+//! The table of findings in `core/docs/operations.md` has the same thresholds.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 
-use super::status::{NodeStatus, Status};
-use crate::proto::store::IssuedCertificate;
+use super::advice::{Remedy, advise};
+use super::status::{Alarm, Availability, NodeReport, NodeStatus, Status};
+use super::view::MemberView;
+use crate::ids::{Epoch, NodeId};
+use crate::proto::store::{IssuedCertificate, Member, Role};
 use crate::runtime::WallTime;
 
 /// Expiry of tokens and certificates depends on clocks.
@@ -31,6 +34,9 @@ const HISTORY_LIMIT: i64 = 1_000_000;
 /// The part of the quota from which a database is nearly full, in percent.
 const QUOTA_WARNING_PERCENT: u64 = 80;
 
+/// A member that has sent a report within this time runs. The leader asks once a second.
+const REPORT_LIFE_MS: u64 = 3_500;
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
@@ -42,15 +48,33 @@ pub struct Finding {
     #[serde(rename = "trouble")]
     pub problem: String,
     /// What the operator should do.
-    pub advice: &'static str,
+    pub advice: String,
+    #[serde(skip)]
+    remedy: Remedy,
 }
 
-/// The kinds of findings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The kinds of findings, the most urgent first. A cause stands before its effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
+    /// The cluster was recovered without this node.
+    OldEpoch,
+    /// A member's disk is nearly full.
+    FullDisk,
+    /// A member cannot run Raft on its disk.
+    FailedDisk,
+    /// Too few voters respond.
+    NoQuorum,
+    /// An alarm is raised.
+    Alarm,
+    /// A member reports any other problem.
+    Trouble,
     /// A member has not responded for a long time.
     LostMember,
+    /// No voter has the signing key.
+    NoSigningKey,
+    /// A rotation of the CAs waits for lost members.
+    Rotation,
     /// The last fsync of a member was slow.
     SlowDisk,
     /// The round trip from the leader to a member is long.
@@ -67,6 +91,10 @@ pub enum Kind {
     TwoMembers,
     /// The data are in exactly two failure domains.
     TwoDomains,
+    /// A member has other settings for the planner than the leader.
+    Settings,
+    /// A removed node has held the signing key.
+    ExposedKey,
 }
 
 /// What the leader knows beside the status.
@@ -82,7 +110,7 @@ pub struct LeaderFacts<'a> {
     pub issued: &'a [IssuedCertificate],
 }
 
-/// All problems that `status` shows: those of the cluster, then those of each member.
+/// All problems that `status` shows, the most urgent first.
 #[must_use]
 pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
     let usual_clock = usual_clock(status);
@@ -90,36 +118,94 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
     let leads = |node: &&NodeStatus| status.leader.as_ref() == Some(&node.id);
     let leader = status.nodes.iter().find(leads);
     let mut found = vec![
+        quorum(status, facts),
+        signing_key(status),
+        rotation(status),
+        exposed_key(status),
         shape(status),
         leader.and_then(|leader| history(leader, facts)),
         leader.and_then(|leader| quota(leader, facts)),
         client_certificates(facts.issued, now),
     ];
+    found.extend(status.alarms.iter().map(alarm).map(Some));
     for node in &status.nodes {
-        found.push(lost(node));
+        let runs = runs(node, facts);
+        let trouble = trouble(&node.name, &node.report).filter(|_| runs);
+        found.extend([trouble.or_else(|| lost(node, runs)), settings(node)]);
         // The report of any other member is out of date.
         if responds(node) {
             found.extend([disk(node), link(node), clock(node, usual_clock)]);
             found.extend([own_certificate(node, now), certificate_file(node, now)]);
         }
     }
-    found.into_iter().flatten().collect()
+    with_advice(found, Some(status))
+}
+
+/// The problems of the node `me`, which reaches no leader. `own` is its report, and `newer` the
+/// epoch of a recovery that has left it out.
+#[must_use]
+pub fn find_without_leader(
+    view: &MemberView,
+    me: NodeId,
+    own: &NodeReport,
+    newer: Option<Epoch>,
+) -> Vec<Finding> {
+    if let Some(epoch) = newer {
+        return with_advice(vec![Some(old_epoch(epoch))], None);
+    }
+    let others = view.holders(me).into_iter().map(|node| view.name(node));
+    let problem = "this node reaches no leader".to_owned();
+    let remedy = match view.members.get(&me).map(Member::role) {
+        Some(Role::Spare) => "Check this machine's network, and ask a voter for its status".into(),
+        // The only voter needs no other member.
+        _ if view.voters() == [me].into() => Remedy::RestoreQuorum(Vec::new()),
+        _ => Remedy::RestoreQuorum(others.collect()),
+    };
+    let quorum = Finding::of_cluster(Kind::NoQuorum, problem, remedy);
+    with_advice(vec![trouble(&view.name(me), own), Some(quorum)], None)
+}
+
+fn with_advice(found: Vec<Option<Finding>>, status: Option<&Status>) -> Vec<Finding> {
+    let mut found: Vec<Finding> = found.into_iter().flatten().collect();
+    found.sort_by_key(|finding| finding.kind);
+    for finding in &mut found {
+        finding.advice = advise(&finding.remedy, status);
+    }
+    found
+}
+
+/// The lines of `quorate status` for `findings`. The first advice is marked as the next step.
+#[must_use]
+pub fn lines(findings: &[Finding]) -> String {
+    let line = |(place, finding): (usize, &Finding)| {
+        let (subject, problem, advice) = (finding.subject(), &finding.problem, &finding.advice);
+        match place {
+            0 => format!("  {subject}: {problem}\n    next step: {advice}\n"),
+            _ => format!("  {finding}\n"),
+        }
+    };
+    findings.iter().enumerate().map(line).collect()
 }
 
 impl Finding {
-    fn of_cluster(kind: Kind, problem: String, advice: &'static str) -> Self {
+    fn subject(&self) -> &str {
+        self.member.as_deref().unwrap_or("cluster")
+    }
+
+    fn of_cluster(kind: Kind, problem: String, remedy: impl Into<Remedy>) -> Self {
         Self {
             kind,
             member: None,
             problem,
-            advice,
+            advice: String::new(),
+            remedy: remedy.into(),
         }
     }
 
-    fn of(node: &NodeStatus, kind: Kind, problem: String, advice: &'static str) -> Self {
+    fn of(node: &NodeStatus, kind: Kind, problem: String, remedy: impl Into<Remedy>) -> Self {
         Self {
             member: Some(node.name.clone()),
-            ..Self::of_cluster(kind, problem, advice)
+            ..Self::of_cluster(kind, problem, remedy)
         }
     }
 }
@@ -127,7 +213,7 @@ impl Finding {
 /// One line of `quorate status`.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let subject = self.member.as_deref().unwrap_or("cluster");
+        let subject = self.subject();
         write!(f, "{subject}: {}. {}", self.problem, self.advice)
     }
 }
@@ -136,12 +222,109 @@ fn responds(node: &NodeStatus) -> bool {
     node.contact == "responding"
 }
 
+/// Whether a member's process runs. It may send reports although it acknowledges no heartbeat.
+fn runs(node: &NodeStatus, facts: &LeaderFacts<'_>) -> bool {
+    let age = |at: WallTime| at.millis().abs_diff(facts.now.millis());
+    // The last report of a dead member may be a moment newer than its last heartbeat.
+    let limit = REPORT_LIFE_MS.min(node.silent_ms / 2);
+    responds(node) || node.report.received.is_some_and(|at| age(at) < limit)
+}
+
+fn old_epoch(epoch: Epoch) -> Finding {
+    let problem = format!(
+        "it was recovered without this node and is in epoch {epoch}, so this node takes no writes"
+    );
+    let advice = "Stop this node, move its data directory aside, and join the recovered cluster anew. Keep the directory: it may have \
+                  writes that the recovered cluster lacks. If the recovery was a mistake, stop the recovered nodes and restart this one";
+    Finding::of_cluster(Kind::OldEpoch, problem, advice)
+}
+
+fn quorum(status: &Status, facts: &LeaderFacts<'_>) -> Option<Finding> {
+    (status.availability == Availability::Unavailable).then(|| {
+        let holders = status.nodes.iter().filter(|node| node.role.holds_data());
+        let silent = holders.filter(|node| !runs(node, facts));
+        let remedy = Remedy::RestoreQuorum(silent.map(|node| node.name.clone()).collect());
+        Finding::of_cluster(Kind::NoQuorum, "too few voters respond".to_owned(), remedy)
+    })
+}
+
+fn alarm(Alarm { member, alarm }: &Alarm) -> Finding {
+    let (meaning, remedy) = match *alarm {
+        "NOSPACE" => ("its database has reached its quota", Remedy::EndNoSpace),
+        _ => (
+            "a client has reported its data as damaged",
+            Remedy::EndCorrupt,
+        ),
+    };
+    let problem = format!("alarm {alarm} of {member}: {meaning}");
+    Finding::of_cluster(Kind::Alarm, problem, remedy)
+}
+
+fn signing_key(status: &Status) -> Option<Finding> {
+    (!status.signing_key).then(|| {
+        let problem = "no voter that responds has the signing key, so no machine can join, and no certificate is renewed";
+        Finding::of_cluster(Kind::NoSigningKey, problem.to_owned(), Remedy::RestoreSigningKey)
+    })
+}
+
+fn rotation(status: &Status) -> Option<Finding> {
+    let absent = &status.keys.absent;
+    (!absent.is_empty()).then(|| {
+        let problem = format!(
+            "the rotation of the CAs waits for lost members ({})",
+            absent.join(", ")
+        );
+        Finding::of_cluster(Kind::Rotation, problem, Remedy::SkipAbsent(absent.clone()))
+    })
+}
+
+fn exposed_key(status: &Status) -> Option<Finding> {
+    let holders = status.keys.removed_holders.join(", ");
+    (!holders.is_empty()).then(|| {
+        let problem = format!("removed nodes have held the signing key ({holders})");
+        Finding::of_cluster(Kind::ExposedKey, problem, Remedy::ReplaceSigningKey)
+    })
+}
+
+/// The problem that the member `name` reports of itself.
+fn trouble(name: &str, report: &NodeReport) -> Option<Finding> {
+    let problem = report.problem.clone()?;
+    let (kind, advice) = if report.disk_full == Some(true) {
+        (
+            Kind::FullDisk,
+            "Delete other files from its disk, or grow the volume. The node then continues by itself",
+        )
+    } else if report.lacks_raft {
+        (
+            Kind::FailedDisk,
+            "Check its disk, and whether the file system has become read-only. The node continues by itself when it can write",
+        )
+    } else {
+        (Kind::Trouble, "If that lasts, read its log")
+    };
+    Some(Finding {
+        member: Some(name.to_owned()),
+        ..Finding::of_cluster(kind, problem, advice)
+    })
+}
+
+fn settings(node: &NodeStatus) -> Option<Finding> {
+    let other = node.report.other_aims.as_ref()?;
+    let problem = format!("would aim at something else as a leader ({other})");
+    Some(Finding::of(
+        node,
+        Kind::Settings,
+        problem,
+        "Give every node the same flags",
+    ))
+}
+
 /// Finds a number of members or domains that survives less than it seems to.
 fn shape(status: &Status) -> Option<Finding> {
     let copies = &status.failure_domains.copies;
     if status.nodes.len() == 2 {
         let problem = "two machines survive no failure of the one that votes".to_owned();
-        let advice = "Add a third machine with `quorate add-node`";
+        let advice = Remedy::AddMachine("a third machine");
         return Some(Finding::of_cluster(Kind::TwoMembers, problem, advice));
     }
     if copies.len() != 2 {
@@ -157,7 +340,8 @@ fn shape(status: &Status) -> Option<Finding> {
     let problem = format!(
         "the data are in two failure domains, and the loss of {larger} stops the cluster, however many machines each has"
     );
-    let advice = "Add a machine in a third place, with a --failure-domain of its own";
+    let advice =
+        Remedy::AddMachine("a machine in a third place, with a --failure-domain of its own");
     Some(Finding::of_cluster(Kind::TwoDomains, problem, advice))
 }
 
@@ -177,11 +361,11 @@ fn history(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
 }
 
 fn quota(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
-    let bytes = leader.report.database_bytes?;
+    let bytes = leader.report.bytes_in_use?;
     let percent = bytes.saturating_mul(100).checked_div(facts.quota_bytes?)?;
     (percent >= QUOTA_WARNING_PERCENT).then(|| {
         let problem = format!("the database has reached {percent} % of its quota");
-        let advice = "Delete keys, compact and defragment, or raise --quota-backend-bytes";
+        let advice = Remedy::FreeSpace;
         Finding::of_cluster(Kind::Quota, problem, advice)
     })
 }
@@ -198,17 +382,24 @@ fn client_certificates(issued: &[IssuedCertificate], now_ms: u64) -> Option<Find
     let left: Vec<u64> = left.filter(|left| *left < CERTIFICATE_WARNING_MS).collect();
     let (count, first) = (left.len(), span(*left.iter().min()?));
     let problem = format!("{count} certificate(s) of clients expire soon, the first in {first}");
-    let advice =
-        "See `quorate client-cert list`, and issue new ones with `quorate client-cert NAME`";
+    let advice = Remedy::RenewClients;
     Some(Finding::of_cluster(Kind::Certificate, problem, advice))
 }
 
-fn lost(node: &NodeStatus) -> Option<Finding> {
+fn lost(node: &NodeStatus, runs: bool) -> Option<Finding> {
     (node.contact == "lost").then(|| {
-        let problem = format!("it has not responded for {}", span(node.silent_ms));
-        let advice =
-            "Start it again. If it is gone for good, run `quorate remove-node NAME --force`";
-        Finding::of(node, Kind::LostMember, problem, advice)
+        let silent = span(node.silent_ms);
+        let (problem, remedy) = match runs {
+            true => (
+                format!("it runs, but has taken no part in Raft for {silent}"),
+                "Read in its log what it waits for".into(),
+            ),
+            false => (
+                format!("it has not responded for {silent}"),
+                Remedy::BringBack(node.name.clone()),
+            ),
+        };
+        Finding::of(node, Kind::LostMember, problem, remedy)
     })
 }
 
@@ -226,7 +417,7 @@ fn link(node: &NodeStatus) -> Option<Finding> {
         .round_trip_ms
         .filter(|_| node.report.is_slow())?;
     let problem = format!("its link is long: a round trip from the leader takes {took:.0} ms");
-    let advice = "Keep most voters and the clients near the leader, or move the leader with `etcdctl move-leader`";
+    let advice = "Keep most voters and the clients near the leader, or move the leader with etcdctl's move-leader";
     Some(Finding::of(node, Kind::LongLink, problem, advice))
 }
 

@@ -14,7 +14,8 @@
 //! | `plan.rs` | the types of that plan |
 //! | `rotation.rs` | the next step of a rotation of the CAs |
 //! | `status.rs` | the cluster's status for operators |
-//! | `findings.rs` | the problems that a status shows, and what to do about them |
+//! | `findings.rs` | the problems that a status shows, by urgency |
+//! | `advice.rs` | what an operator can do about each, in the present state |
 //! | `view.rs` | [`MemberView`]: the members as of one log index, for nodes without a state too |
 //! | `address.rs` | addresses of nodes |
 //! | `address_book.rs` | addresses of members that moved and are not in the member table yet |
@@ -40,6 +41,7 @@
 
 pub mod address;
 pub mod address_book;
+pub mod advice;
 pub mod assessment;
 pub mod findings;
 pub mod health;

@@ -153,21 +153,7 @@ impl fmt::Display for KeyStatus {
             if !self.waits_for.is_empty() {
                 write!(f, ", waits for {}", self.waits_for.join(", "))?;
             }
-            if !self.absent.is_empty() {
-                let skip = self.absent.join(" --skip ");
-                write!(
-                    f,
-                    ". To go on without the absent: `quorate rotate-ca --skip {skip}`"
-                )?;
-            }
             writeln!(f)?;
-        }
-        if !self.removed_holders.is_empty() {
-            writeln!(
-                f,
-                "  signing key: removed nodes have held it ({}). If their disks are not in safe hands, run `quorate rotate-ca`",
-                self.removed_holders.join(", ")
-            )?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@
 //!                                         // or "unavailable" (no quorum)
 //!   "high_availability": true,
 //!   "alarms": [{"member": "rack-1", "alarm": "NOSPACE"}],
-//!   "findings": [{                        // problems that do not stop the cluster yet
+//!   "findings": [{                        // the most urgent first
 //!     "kind": "slow_disk", "member": "rack-1", "trouble": "…", "advice": "…"
 //!   }],
 //!   "leader": "a",                        // null when the responding node knows of none
@@ -73,7 +73,7 @@ use serde::Serialize;
 
 pub use self::received::{AwaitedMembers, ReceivedStatus};
 use super::assessment::{AssessedMember, Assessment, quorum};
-use super::findings::Finding;
+use super::findings::{self, Finding};
 use super::health::Contact;
 use super::plan::{Plan, Reason, by_name};
 use super::role::{Duty, Role, Signer};
@@ -111,9 +111,9 @@ pub struct Status {
     pub availability: Availability,
     /// Whether any one node may fail.
     pub high_availability: bool,
-    /// The alarms that keep the cluster from taking writes until an operator ends them.
+    /// The alarms that keep the cluster from taking writes.
     pub alarms: Vec<Alarm>,
-    /// Problems that do not stop the cluster yet. [`Self::compute`] leaves it empty.
+    /// All problems, the most urgent first. [`Self::compute`] leaves it empty.
     pub findings: Vec<Finding>,
     /// The leader.
     pub leader: Option<String>,
@@ -226,6 +226,15 @@ pub struct NodeReport {
     pub database_bytes: Option<u64>,
     /// The member's settings for the planner, if they differ from the leader's.
     pub other_aims: Option<String>,
+    /// The bytes of its state database that hold data.
+    #[serde(skip)]
+    pub bytes_in_use: Option<u64>,
+    /// Whether it has a log and does not run Raft.
+    #[serde(skip)]
+    pub lacks_raft: bool,
+    /// When the report arrived, by the leader's clock.
+    #[serde(skip)]
+    pub received: Option<WallTime>,
 }
 
 impl NodeReport {
@@ -358,11 +367,10 @@ impl Status {
     fn addresses(&self, role: Role) -> String {
         let mut line = String::new();
         for node in self.nodes.iter().filter(|node| node.role == role) {
-            let address = node
-                .peer_addresses
-                .first()
-                .map_or(node.name.as_str(), String::as_str);
-            let _ = write!(line, " {address}");
+            let _ = write!(line, " {}", node.name);
+            if let Some(address) = node.peer_addresses.first() {
+                let _ = write!(line, "={address}");
+            }
             match node.contact {
                 "responding" if !node.caught_up && role != Role::Spare => {
                     line.push_str(" (behind)");
@@ -396,20 +404,6 @@ impl fmt::Display for Status {
             "high-availability: {}",
             if self.high_availability { "yes" } else { "no" }
         )?;
-        for Alarm { member, alarm } in &self.alarms {
-            let way_out = match *alarm {
-                "NOSPACE" => {
-                    "its database has reached its quota. Delete keys, compact and defragment, or raise --quota-backend-bytes"
-                }
-                _ => {
-                    "a client has reported its data as damaged. Compare `etcdctl endpoint hashkv --cluster`, and replace a member that differs"
-                }
-            };
-            writeln!(
-                f,
-                "  alarm {alarm} of {member}: {way_out}. Then run `etcdctl alarm disarm`"
-            )?;
-        }
         writeln!(f, "  leader: {}", self.leader_name().unwrap_or("none"))?;
         writeln!(f, "  datastore voter nodes:{}", self.addresses(Role::Voter))?;
         writeln!(
@@ -427,10 +421,7 @@ impl fmt::Display for Status {
         writeln!(f, "  voters: {alive} of {total} alive, {needed} needed")?;
         match survives {
             Some(survives) => writeln!(f, "  survives: {survives} more failure(s)")?,
-            None => writeln!(
-                f,
-                "  survives: nothing, the quorum is lost; see `quorate recover` if it is lost for good"
-            )?,
+            None => writeln!(f, "  survives: nothing, the quorum is lost")?,
         }
         if self.failure_domains.copies.len() > 1 {
             let survives = if self.failure_domains.survives_any {
@@ -440,36 +431,11 @@ impl fmt::Display for Status {
             };
             writeln!(f, "  survives the loss of any failure domain: {survives}")?;
         }
-        if !self.signing_key {
-            writeln!(
-                f,
-                "  signing key: no voter that answers has it, so no machine can join, and no certificate is renewed. Put a copy of ca.key back into the data directory of a voter and start that one again. If there is none, `quorate rotate-ca` makes a new key"
-            )?;
-        }
         write!(f, "{}", self.keys)?;
         if let Some(round_trips) = self.round_trips() {
             writeln!(f, "  round trips from the leader: {round_trips}")?;
         }
-        for node in &self.nodes {
-            let NodeReport {
-                problem,
-                other_aims,
-                ..
-            } = &node.report;
-            if let Some(problem) = problem {
-                writeln!(f, "  {}: {problem}", node.name)?;
-            }
-            if let Some(other) = other_aims {
-                writeln!(
-                    f,
-                    "  {}: would aim at something else as a leader ({other}): give every node the same flags",
-                    node.name
-                )?;
-            }
-        }
-        for finding in &self.findings {
-            writeln!(f, "  {finding}")?;
-        }
+        f.write_str(&findings::lines(&self.findings))?;
         if let Some((expires, name)) = self.first_certificate_to_expire() {
             writeln!(
                 f,

@@ -271,6 +271,12 @@ impl NodeHandle {
         Box::pin(self.changes.wait_until_removed())
     }
 
+    /// Lets the status page name `command` in place of `quorate`. JSON must not need to escape it.
+    /// A second call has no effect.
+    pub fn show_command(&self, command: String) {
+        let _ = self.status.command.set(command);
+    }
+
     /// Lets the status page show Kubernetes. `ask` returns the JSON that `quorate status` has about
     /// it. A second call has no effect.
     pub fn show_kubernetes(

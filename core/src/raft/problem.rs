@@ -1,12 +1,13 @@
 //! Why a node takes no writes, and what it has found damaged.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::stores::StartError;
+use crate::ids::Epoch;
 use crate::runtime::Instant;
 use crate::state::StateError;
 
@@ -32,6 +33,8 @@ pub struct Problem {
     is_fatal: AtomicBool,
     /// Set while the disk is nearly full and the node refuses writes.
     full: Arc<AtomicBool>,
+    /// The epoch of a recovery that has left this node out.
+    newer_epoch: OnceLock<Epoch>,
 }
 
 impl Problem {
@@ -101,6 +104,17 @@ impl Problem {
     #[must_use]
     pub fn take_fatal(&self) -> Option<StartError> {
         self.fatal.lock().take()
+    }
+
+    /// The epoch of a recovery that has left this node out, if the node knows of one.
+    #[must_use]
+    pub fn newer_epoch(&self) -> Option<Epoch> {
+        self.newer_epoch.get().copied()
+    }
+
+    /// Notes such a recovery. Raft does not start again in this process.
+    pub fn note_newer_epoch(&self, epoch: Epoch) {
+        self.newer_epoch.get_or_init(|| epoch);
     }
 
     /// Whether the disk is too full to take writes.

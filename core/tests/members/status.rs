@@ -44,7 +44,7 @@ fn a_follower_prints_the_leaders_findings_with_advice() {
         .done();
     world.until("b", "both are found", |status| {
         let findings = &status["findings"];
-        findings[0]["kind"] == "two_members" && findings[1]["kind"] == "certificate"
+        findings[1]["kind"] == "two_members" && findings[0]["kind"] == "certificate"
     });
     let text = world.ask("b", &["status"]).done();
     for advice in ["Add a third machine", "quorate client-cert list"] {

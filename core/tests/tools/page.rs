@@ -92,6 +92,8 @@ pub(crate) fn follows_the_death_of_nodes(program: &Path) {
         let verdict = text(browser, "verdict");
         verdict.contains("no leader") || verdict.contains("No quorum")
     });
+    shows(browser, "trouble", "quorate recover --lost");
+    assert!(!text(browser, "trouble").contains("remove-node"));
     world.kill(own);
     shows(browser, "lost", "does not respond");
     inspect(browser, "lost");
@@ -112,7 +114,7 @@ pub(crate) fn shows_alarms_and_kubernetes_as_text(program: &Path) {
     assert_eq!(text(browser, "kubernetes"), "");
     let added = json!({
         "availability": "read_only",
-        "alarms": [{ "member": MARKUP, "alarm": "NOSPACE" }],
+        "findings": [{ "member": MARKUP, "trouble": "alarm NOSPACE", "advice": MARKUP }],
     });
     let kubernetes = json!({
         "versions": ["1.34.3"], "api_servers": 3, "api_servers_ready": 2, "nodes": 4,

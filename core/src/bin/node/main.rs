@@ -69,5 +69,6 @@ fn main() -> ExitCode {
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Manuals(arguments) => manuals::run(&arguments),
     };
+    let outcome = outcome.map_err(|failure| failure.reworded(machine::installed::in_text));
     exit::report("quorate", outcome)
 }

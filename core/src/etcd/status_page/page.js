@@ -92,23 +92,13 @@ function drawHeader({ node, status, kubernetes }) {
   say("detail", detail);
 }
 
-const ALARM_ADVICE = {
-  NOSPACE: "Delete keys, compact and defragment, then run `etcdctl alarm disarm`",
-  CORRUPT: "Compare `etcdctl endpoint hashkv --cluster`, and replace a member that differs",
-};
+const MILD = /^(lost_member|slow_disk|long_link|clock|certificate|no_compaction|quota|two_.*|settings)$/;
 
+// The node sends the most urgent finding first.
 function drawTrouble(status) {
-  const lines = [];
-  const add = (colour, member, trouble, advice) => {
-    const line = element("li", "", element("span", colour, ...prose(`${member ?? "Cluster"}: ${trouble}.`)));
-    if (advice) line.append(element("span", "soft", ...prose(`${advice}.`)));
-    lines.push(line);
-  };
-  for (const { member, alarm } of status.alarms ?? []) add("bad", member, `alarm ${alarm}`, ALARM_ADVICE[alarm]);
-  if (status.signing_key === false) add("bad", null, "no voter has the signing key", "See `quorate status`");
-  for (const node of status.nodes) if (node.trouble) add("bad", node.name, node.trouble);
-  for (const { member, trouble, advice } of status.findings ?? []) add("doubt", member, trouble, advice);
-  fill("trouble", lines);
+  fill("trouble", (status.findings ?? []).map(({ kind, member, trouble, advice }, at) => element("li", "",
+    element("span", MILD.test(kind) ? "doubt" : "bad", ...prose(`${member ?? "Cluster"}: ${trouble}.`)),
+    element("span", "soft", ...prose(`${at ? "" : "Next step: "}${advice}.`)))));
 }
 
 // A row of cells, each given as its text and its class.
@@ -150,7 +140,7 @@ function drawKubernetes(kubernetes) {
   const summary = `Version ${versions.join(" and ")}: ${serving} of ${servers} API servers and ${ready} of ${nodes} nodes are ready.`;
   const lines = troubles.length
     ? [...troubles.map((trouble) => element("p", "doubt", trouble)),
-      element("p", "soft", ...prose("These need attention. `quorate status` says why."))]
+      element("p", "soft", "These need attention. The status command says why.")]
     : [element("p", "soft", "No program reports trouble.")];
   fill("kubernetes", [element("p", "", summary), ...lines]);
 }

@@ -120,9 +120,9 @@ fn the_text_reads_like_that_of_microk8s() {
         "quorate is running\n\
          high-availability: no\n  \
          leader: node-1\n  \
-         datastore voter nodes: 10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400 (lost)\n  \
+         datastore voter nodes: node-1=10.0.0.1:7400 node-2=10.0.0.2:7400 node-3=10.0.0.3:7400 (lost)\n  \
          datastore standby nodes: none\n  \
-         datastore spare nodes: 10.0.0.4:7400\n  \
+         datastore spare nodes: node-4=10.0.0.4:7400\n  \
          voters: 2 of 3 alive, 2 needed\n  \
          survives: 0 more failure(s)\n  \
          survives the loss of any failure domain: no\n  \
@@ -149,7 +149,10 @@ fn lost_signing_key_is_shown_when_all_voters_have_said_that_they_lack_it() {
     );
     let lost = status(Signer::Missing, &[1, 2]);
     assert!(!lost.signing_key);
-    assert!(lost.to_string().contains("no machine can join"), "{lost}");
+    assert!(
+        findings::text(&lost).contains("no machine can join"),
+        "{lost}"
+    );
 }
 
 #[test]
@@ -165,7 +168,7 @@ fn what_nodes_said_of_themselves_is_shown() {
         other_aims: Some("voters 1/1/3".to_owned()),
         ..told(1_764_000_000_000)
     };
-    let text = status.to_string();
+    let text = findings::text(&status);
     assert!(
         text.contains("the first to expire is that of node-2, at 2025-11-24T16:00:00Z"),
         "{text}"
@@ -185,7 +188,7 @@ fn round_trips_are_shown_and_a_distant_member_is_slow() {
     let text = status.to_string();
     for line in [
         "high-availability: yes\n",
-        "voter nodes: 10.0.0.1:7400 10.0.0.2:7400 10.0.0.3:7400 (slow)\n",
+        "voter nodes: node-1=10.0.0.1:7400 node-2=10.0.0.2:7400 node-3=10.0.0.3:7400 (slow)\n",
         "round trips from the leader: node-2 0.3 ms, node-3 600.0 ms; heartbeat 50 ms\n",
     ] {
         assert!(text.contains(line), "{text}");

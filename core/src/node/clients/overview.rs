@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::recent::{Reading, Recent, Roles, SAMPLE_INTERVAL};
 use crate::membership::Role;
+use crate::membership::advice::for_command;
 use crate::node::context::NodeContext;
 use crate::node::members::status_board::StatusBoard;
 use crate::runtime::{self, Instant};
@@ -59,7 +60,8 @@ impl Overview {
             "samples": recent.samples(now),
             "changes": recent.changes(now),
         });
-        data.to_string()
+        let command = self.board.command.get().map_or("quorate", String::as_str);
+        for_command(&data.to_string(), command)
     }
 
     /// Records the recent past for as long as the node runs. `requests` counts the clients' calls.
@@ -152,13 +154,9 @@ impl Overview {
             let role = Role::from_stored(row.role);
             json!({ "name": row.name, "role": role, "failure_domain": row.failure_domain })
         });
-        json!({
-            "availability": "unavailable",
-            "high_availability": false,
-            "leader": null,
-            "reason": reason,
-            "nodes": nodes.collect::<Value>(),
-        })
+        let mut status = public(&self.board.without_leader(reason).json).unwrap_or_default();
+        status["nodes"] = nodes.collect();
+        status
     }
 }
 
@@ -167,6 +165,9 @@ fn public(json: &str) -> Result<Value, String> {
     let status = serde_json::from_str::<serde_json::Map<String, Value>>(json);
     let mut status = status.map_err(|_| "the leader's status cannot be read")?;
     status.remove("keys");
+    if let Some(Value::Array(findings)) = status.get_mut("findings") {
+        findings.retain(|found| found["kind"] != "rotation" && found["kind"] != "exposed_key");
+    }
     let nodes = status.get_mut("nodes").and_then(Value::as_array_mut);
     for node in nodes.into_iter().flatten().filter_map(Value::as_object_mut) {
         node.remove("peer_addresses");

@@ -97,7 +97,7 @@ impl Leader {
             Some(leader) if leader == self.me() => Ok(Decider::Here),
             Some(leader) => Ok(Decider::There(self.replica.peers().membership(leader))),
             None => Err(Status::unavailable(
-                "the cluster has no leader at the moment; without a quorum nothing can be changed, see `quorate recover`",
+                "the cluster has no leader at the moment; without a quorum nothing can be changed, see `quorate status`",
             )),
         }
     }

@@ -106,6 +106,9 @@ impl Inquiry {
             revision: has_state.then_some(report.revision),
             compacted_revision: has_state.then_some(report.compacted),
             database_bytes: has_state.then_some(report.database_bytes),
+            bytes_in_use: has_state.then_some(report.database_bytes_in_use),
+            lacks_raft: report.holds_log && report.term == 0,
+            received: Some(runtime::wall()),
             other_aims: Some(printable(&report.aims))
                 .filter(|said| !said.is_empty() && said != self.status.aims()),
         }

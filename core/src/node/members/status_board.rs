@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 use crate::membership::Signer;
 use crate::membership::findings::{self, Finding, LeaderFacts};
 use crate::membership::rotation::KeyStatus;
-use crate::membership::status::{Availability, Status};
+use crate::membership::status::{Availability, NodeReport, Status};
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{AvailabilityCode, StatusReply, StatusRequest};
@@ -41,6 +41,8 @@ pub(crate) struct StatusBoard {
     pub(crate) shortages: Shortages,
     /// Set on a node that runs Kubernetes, for the status page.
     pub(crate) kubernetes: OnceLock<AskKubernetes>,
+    /// The command by which operators run this program, for the status page.
+    pub(crate) command: OnceLock<String>,
 }
 
 impl StatusBoard {
@@ -61,6 +63,7 @@ impl StatusBoard {
             latest: Mutex::default(),
             shortages: Shortages::default(),
             kubernetes: OnceLock::new(),
+            command: OnceLock::new(),
         }
     }
 
@@ -71,11 +74,12 @@ impl StatusBoard {
 
     /// The latest status as a reply message. `None` unless this node leads.
     pub(crate) fn latest_reply(&self) -> Option<StatusReply> {
-        let mut status = Status::clone(&*self.latest()?);
-        status.findings = self.findings(&status);
+        let status = Status::clone(&*self.latest()?);
         let readers = self.node.replica.committed()?;
         let alarms = readers.with(|reader| alarms(reader.connection())).ok()?;
-        Some(status_reply(&status.with_alarms(&alarms)))
+        let mut status = status.with_alarms(&alarms);
+        status.findings = self.findings(&status);
+        Some(status_reply(&status))
     }
 
     fn findings(&self, status: &Status) -> Vec<Finding> {
@@ -152,7 +156,40 @@ impl StatusBoard {
             "\n  this node's certificate: {}",
             self.certificate_in_words()
         ));
+        if !self.node.record.holds_log() && reply.text.contains("`quorate ") {
+            reply
+                .text
+                .push_str("\n  this node holds no data: run these commands on a voter");
+        }
         Ok(reply)
+    }
+
+    /// The status while no leader responds, for this `reason`.
+    pub(crate) fn without_leader(&self, reason: &str) -> StatusReply {
+        let (replica, view) = (&self.node.replica, self.node.members.view());
+        let own = NodeReport {
+            problem: replica.problem().reason(),
+            disk_full: Some(replica.problem().is_full()),
+            lacks_raft: self.node.record.holds_log() && replica.raft().is_none(),
+            ..NodeReport::default()
+        };
+        let (me, newer) = (self.node.identity().node, replica.problem().newer_epoch());
+        let found = findings::find_without_leader(&view, me, &own, newer);
+        let json = serde_json::json!({
+            "availability": "unavailable",
+            "high_availability": false,
+            "leader": null,
+            "reason": reason,
+            "findings": found,
+        });
+        StatusReply {
+            json: json.to_string(),
+            text: format!(
+                "quorate is running, without a quorum\nhigh-availability: no\n  leader: none\n  {reason}\n{}",
+                findings::lines(&found)
+            ),
+            availability: AvailabilityCode::Unavailable.into(),
+        }
     }
 
     async fn leaders_status(&self) -> Result<StatusReply, tonic::Status> {

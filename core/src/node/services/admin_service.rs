@@ -93,7 +93,9 @@ impl Service for AdminService {
 
 impl AdminService {
     async fn status(&self, _: StatusRequest) -> Result<StatusReply, Status> {
-        self.node.status.status().await
+        let board = &self.node.status;
+        let status = board.status().await;
+        Ok(status.unwrap_or_else(|error| board.without_leader(error.message())))
     }
 
     async fn add_node(&self, asked: AddNodeRequest) -> Result<AddNodeReply, Status> {

@@ -7,7 +7,7 @@ use crate::commands::next_steps::NextSteps;
 use crate::exit::{Context, Exit, Failure};
 use crate::kubernetes::{Checked, Joining, configure};
 use crate::machine::systemd::Systemd;
-use crate::machine::{fd_limit, file_modes, log, own_address};
+use crate::machine::{fd_limit, file_modes, installed, log, own_address};
 use crate::print::{self, say};
 use crate::settings::config::Config;
 use crate::settings::{LogFormat, Settings};
@@ -273,6 +273,7 @@ where
         // Before the admin socket, so that no command sees this node without its Kubernetes.
         let kubernetes = kubernetes.map(|listening| listening.start(node.handle()));
         let kubernetes = kubernetes.transpose()?;
+        node.handle().show_command(installed::command());
         admin::serve(&data_dir, node.handle())?;
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");

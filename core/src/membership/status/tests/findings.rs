@@ -25,6 +25,16 @@ fn kinds(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Kind> {
     find(status, facts).iter().map(|found| found.kind).collect()
 }
 
+/// The text of `status` with its findings.
+pub(super) fn text(status: &Status) -> String {
+    let findings = find(status, &FACTS);
+    Status {
+        findings,
+        ..status.clone()
+    }
+    .to_string()
+}
+
 /// The lines of all findings.
 fn lines(status: &Status, facts: &LeaderFacts<'_>) -> String {
     let found = find(status, facts);
@@ -55,8 +65,8 @@ fn a_report_is_trouble_only_beyond_its_threshold() {
             |it| it.cert_file_expires_ms = Some(NOW_MS - 1),
             Some(Kind::Certificate),
         ),
-        (|it| it.database_bytes = Some(799), None),
-        (|it| it.database_bytes = Some(800), Some(Kind::Quota)),
+        (|it| it.bytes_in_use = Some(799), None),
+        (|it| it.bytes_in_use = Some(800), Some(Kind::Quota)),
         (|it| history(it, -1, 9_999), None),
         (|it| history(it, -1, 10_000), Some(Kind::NoCompaction)),
         (|it| history(it, 5, 1_000_004), None),
@@ -92,7 +102,7 @@ fn the_wrong_clock_is_named_also_if_it_is_the_leaders() {
     }
     status.findings = find(&status, &FACTS);
     let text = status.to_string();
-    let wrong = "\n  node-1: its clock is 90 min ahead of the others'. Synchronize it by NTP";
+    let wrong = "\n  node-1: its clock is 90 min ahead of the others'\n    next step: Synchronize";
     assert!(text.contains(wrong), "{text}");
     assert_eq!(text.matches("its clock is").count(), 1, "{text}");
 }
@@ -158,4 +168,43 @@ fn the_numbers_of_a_lying_member_cause_no_overflow() {
         status.nodes[2].report.clock_ahead_ms = Some(0);
         assert!(kinds(&status, &FACTS).contains(&Kind::Clock));
     }
+}
+
+#[test]
+fn without_a_quorum_the_only_command_is_recover() {
+    let mut status = status(&[1, 2, 3].map(|id| (id, Role::Voter, "", id == 1)));
+    status.signing_key = false;
+    status.keys.absent = vec!["node-2".to_owned()];
+    status.keys.removed_holders = vec!["stolen".to_owned()];
+    let text = text(&status);
+    let commands: Vec<_> = text.split('`').skip(1).step_by(2).collect();
+    assert_eq!(commands, ["quorate recover --lost node-2 --lost node-3"]);
+    assert_eq!(kinds(&status, &FACTS)[0], Kind::NoQuorum);
+}
+
+#[test]
+fn a_member_that_reports_a_failed_disk_is_not_taken_for_dead() {
+    let mut status = status(&[1, 2, 3].map(|id| (id, Role::Voter, "", id < 3)));
+    for (age_ms, is_full, expected) in [
+        (1_000, true, Kind::FullDisk),
+        (1_000, false, Kind::FailedDisk),
+        (9_000, true, Kind::LostMember),
+    ] {
+        status.nodes[2].report = NodeReport {
+            problem: Some("the log cannot be written".to_owned()),
+            disk_full: Some(is_full),
+            lacks_raft: true,
+            received: Some(WallTime::from_millis(NOW_MS - age_ms)),
+            ..NodeReport::default()
+        };
+        assert_eq!(kinds(&status, &FACTS), [expected]);
+    }
+}
+
+#[test]
+fn no_join_is_advised_while_no_machine_can_join() {
+    let mut status = status(&[1, 2, 3].map(|id| (id, Role::Voter, "", id < 3)));
+    assert!(text(&status).contains("add-node --replace node-3"));
+    status.keys.rotation = Some("trust");
+    assert!(!text(&status).contains("add-node"));
 }

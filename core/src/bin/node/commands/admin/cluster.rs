@@ -15,6 +15,7 @@ use serde_json::json;
 use super::client::{Client, call};
 use crate::exit::Failure;
 use crate::kubernetes::commands::{advise, drain};
+use crate::machine::installed;
 use crate::print::{self, say};
 
 /// The long help of `quorate add-node`.
@@ -281,7 +282,7 @@ pub(super) fn done(
     target: &Target,
     ask: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
 ) -> Result<(), Failure> {
-    say!("{}", call(&target.data_dir, ask)?.text);
+    say!("{}", installed::in_text(&call(&target.data_dir, ask)?.text));
     Ok(())
 }
 

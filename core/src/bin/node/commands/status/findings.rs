@@ -39,6 +39,7 @@ async fn fetch(endpoint: &Endpoint) -> Option<Vec<Value>> {
         .await
         .ok()?;
     let data: Value = serde_json::from_slice(&content.to_bytes()).ok()?;
+    data["status"]["leader"].as_str()?;
     data["status"]["findings"].as_array().cloned()
 }
 

@@ -7,7 +7,6 @@ use crate::kubernetes;
 use quorate::proto::admin::{AvailabilityCode, KubernetesStatusReply, StatusReply, StatusRequest};
 use serde_json::json;
 use std::path::Path;
-use tonic::{Code, Status};
 
 /// With `needs_kubernetes`, a Kubernetes that is not ready on this node is a refusal.
 pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Report, Failure> {
@@ -15,11 +14,7 @@ pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Report, Fai
         let response = node.status(StatusRequest {}).await;
         Ok((response, kubernetes::commands::status(&mut node).await))
     })?;
-    let mut report = match response {
-        Ok(reply) => seen(&reply.into_inner()),
-        Err(status) if status.code() == Code::Unavailable => unseen(&status),
-        Err(status) => return Err(status.into()),
-    };
+    let mut report = seen(&response?.into_inner());
     if let Some(kubernetes) = kubernetes {
         add_kubernetes(&mut report, &kubernetes);
         if needs_kubernetes && !kubernetes.ready && report.refusal.is_none() {
@@ -64,25 +59,5 @@ fn seen(reply: &StatusReply) -> Report {
         text: reply.text.clone(),
         json,
         refusal,
-    }
-}
-
-/// The response when the node runs but no leader can be asked.
-fn unseen(status: &Status) -> Report {
-    let reason = status.message();
-    Report {
-        text: format!(
-            "quorate is running, without a quorum\nhigh-availability: no\n  leader: none\n  {reason}"
-        ),
-        json: json!({
-            "availability": "unavailable",
-            "high_availability": false,
-            "leader": null,
-            "reason": reason,
-        }),
-        refusal: Some(Failure::new(
-            Exit::NotWritable,
-            "nothing can be written. If most voters are lost for good, see `quorate recover`",
-        )),
     }
 }

@@ -19,7 +19,8 @@ mod yaml;
 use crate::client::Login;
 use crate::commands::admin::cluster::{Target, span};
 use crate::exit::Failure;
-use crate::print::{self, say};
+use crate::machine::installed;
+use crate::print;
 use clap::{Args, ValueEnum};
 use std::time::Duration;
 
@@ -31,9 +32,8 @@ Show the members of the cluster, who leads, and how many more may fail.
 that answer and have caught up with the log, never from the configuration. \
 core/docs/status.schema.json describes the fields of the JSON.
 
-The command also finds problems that do not stop the cluster yet, and says what to do: a lost \
-member, a slow disk, a long link, a wrong clock, a certificate near its end, no compaction, a \
-database near its quota, two machines, two failure domains.
+The command also lists problems, the most urgent first, and names the next step. It advises only \
+commands that work in the present state.
 
 Exit code 0: the cluster accepts writes. 4: no node runs here. 8: the cluster accepts no writes, \
 because too few voters answer, there is no leader, an alarm is raised, or the leader's disk is \
@@ -93,11 +93,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         response = ask();
     }
     let response = response?;
-    match arguments.output {
-        Output::Text => say!("{}", response.text.trim_end()),
-        Output::Json => say!("{:#}", response.json),
-        Output::Yaml => print::text(&yaml::block(&response.json)),
-    }
+    print::text(&installed::in_text(&match arguments.output {
+        Output::Text => format!("{}\n", response.text.trim_end()),
+        Output::Json => format!("{:#}\n", response.json),
+        Output::Yaml => yaml::block(&response.json),
+    }));
     response.refusal.map_or(Ok(()), Err)
 }
 
