@@ -689,6 +689,35 @@ async fn an_unknown_command_of_a_deposed_leader_is_refused_for_its_old_vote() {
     }
 }
 
+/// A machine that resumes from an image of its memory runs no rollback check.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_follower_that_lacks_what_it_acknowledged_is_mended() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = three(directory.path()).await;
+    nodes.sort_by_key(|node| !node.replica().leads());
+    let (leader, follower) = (&nodes[0], &nodes[1]);
+    let mut append = deposed_append(leader, follower);
+    let term = leader.replica().term();
+    let forgotten = Some(store::LogId { term, index: 1_000 });
+    append.vote.as_mut().unwrap().term = term;
+    (append.entries, append.previous, append.acknowledged) = (Vec::new(), forgotten, forgotten);
+    let mut client = leader.replica().peers().client(follower.identity().node);
+    assert!(AppendStream::open(&mut client, append).await.is_err());
+    let mended = async {
+        while follower.handle().repairs().count == 0 || follower.handle().repairs().is_due {
+            quorate::runtime::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    assert!(
+        quorate::runtime::timeout(Duration::from_secs(60), mended)
+            .await
+            .is_ok()
+    );
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
 /// A spare receives no log, so nothing that it claims to remember of a voter can be true.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_spare_cannot_keep_a_restarted_voter_out() {

@@ -440,7 +440,7 @@ mod tests {
         let faults = all.iter().flat_map(|options| &options.faults);
         let drawn: BTreeSet<Kind> = faults.map(|(kind, _)| *kind).collect();
         let never: Vec<Kind> = Kind::all().filter(|kind| !drawn.contains(kind)).collect();
-        assert_eq!(never, [Kind::IgnoredSyncs]);
+        assert_eq!(never, [Kind::Clone, Kind::IgnoredSyncs]);
         let sizes: BTreeSet<u16> = all.iter().map(|options| options.nodes).collect();
         assert_eq!(sizes, BTreeSet::from([3, 4, 5]));
         for options in &all {

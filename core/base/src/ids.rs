@@ -83,6 +83,7 @@ impl Identity {
             epoch: self.epoch.0,
             from: self.node.0,
             to: to.0,
+            incarnation: 0,
         }
     }
 

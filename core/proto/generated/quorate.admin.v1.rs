@@ -25,6 +25,8 @@ pub struct AddNodeRequest {
     pub spare_only: bool,
     #[prost(string, tag = "4")]
     pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "60")]
+    pub replaces: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -43,6 +45,8 @@ pub struct AddNodeReply {
     pub alternatives: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "120")]
     pub opened: ::prost::alloc::string::String,
+    #[prost(string, tag = "60")]
+    pub removal: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTokensRequest {}

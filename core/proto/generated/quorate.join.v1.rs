@@ -133,11 +133,35 @@ pub struct Description {
     pub feature_level: u32,
     #[prost(bool, tag = "5")]
     pub leaving: bool,
+    #[prost(fixed64, tag = "60")]
+    pub incarnation: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Described {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceRequest {
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    #[prost(bool, tag = "2")]
+    pub is_trial: bool,
+    #[prost(bool, tag = "3")]
+    pub compares: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FenceReply {
+    #[prost(message, optional, tag = "1")]
+    pub fence: ::core::option::Option<super::super::store::v1::LogId>,
+    #[prost(message, optional, tag = "2")]
+    pub view: ::core::option::Option<MemberView>,
+    #[prost(message, repeated, tag = "3")]
+    pub term_ends: ::prost::alloc::vec::Vec<super::super::store::v1::LogId>,
+    #[prost(message, optional, tag = "4")]
+    pub base: ::core::option::Option<super::super::store::v1::LogId>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbeRequest {
+    #[prost(fixed64, tag = "60")]
+    pub incarnation: u64,
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<NodeAddresses>,
 }
@@ -725,6 +749,27 @@ pub mod membership_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.join.v1.Membership", "Probe"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn fence(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FenceRequest>,
+        ) -> std::result::Result<tonic::Response<super::FenceReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Fence",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Fence"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn enroll(

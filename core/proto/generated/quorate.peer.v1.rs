@@ -9,6 +9,20 @@ pub struct Route {
     pub from: u64,
     #[prost(uint64, tag = "4")]
     pub to: u64,
+    #[prost(fixed64, tag = "60")]
+    pub incarnation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub route: ::core::option::Option<Route>,
+    #[prost(string, tag = "2")]
+    pub ends_at: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyResponse {
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
@@ -24,6 +38,8 @@ pub struct AppendRequest {
     pub committed: ::core::option::Option<super::super::store::v1::LogId>,
     #[prost(message, optional, tag = "6")]
     pub durable: ::core::option::Option<super::super::store::v1::LogId>,
+    #[prost(message, optional, tag = "60")]
+    pub acknowledged: ::core::option::Option<super::super::store::v1::LogId>,
     #[prost(uint64, tag = "80")]
     pub heartbeat_micros: u64,
 }
@@ -319,8 +335,23 @@ pub struct ReportResponse {
     pub compares_memory: bool,
     #[prost(message, optional, tag = "60")]
     pub keys: ::core::option::Option<KeyReport>,
+    #[prost(message, optional, tag = "61")]
+    pub repair: ::core::option::Option<RepairReport>,
     #[prost(uint64, tag = "150")]
     pub cert_file_expires_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepairReport {
+    #[prost(bool, tag = "1")]
+    pub is_due: bool,
+    #[prost(bool, tag = "2")]
+    pub has_given_up: bool,
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    #[prost(string, tag = "4")]
+    pub recent: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub only_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyReport {
@@ -613,6 +644,30 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn identify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IdentifyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.v1.Peer/Identify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Identify"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -268,6 +268,15 @@ impl SharedView {
         })
     }
 
+    /// Takes the index from a view of a history that the cluster has lost, so that any view of
+    /// the cluster replaces it.
+    pub fn devalue(&self) {
+        self.0.send_if_modified(|current| {
+            Arc::make_mut(current).index = LogIndex(0);
+            false
+        });
+    }
+
     /// A receiver of all newer views.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<MemberView>> {

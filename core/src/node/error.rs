@@ -37,9 +37,9 @@ pub enum NodeError {
     /// Keys and certificates cannot be made or used.
     #[error("keys and certificates: {0}")]
     Tls(#[from] TlsError),
-    /// The leader has to be asked first whether it counts on what this node holds.
-    #[error("no leader answers whether this node may begin with an empty log")]
-    Unasked,
+    /// The node may not begin with an empty log yet, for this reason.
+    #[error("{0}")]
+    Waits(String),
     /// The machine's clock is wrong, and a new cluster's certificates would be too.
     #[error("{0}")]
     Clock(String),

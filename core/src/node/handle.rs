@@ -168,6 +168,12 @@ impl NodeHandle {
         self.context.record.holds_log()
     }
 
+    /// What this node has mended from its peers, and has yet to mend.
+    #[must_use]
+    pub fn repairs(&self) -> crate::proto::peer::RepairReport {
+        self.role.repair.report()
+    }
+
     /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

@@ -193,11 +193,12 @@ impl Node {
             let _ = directory.release_reserve();
             replica.problem().set_full(true);
         }
+        let mut opened = Ok(());
         if is_new {
             replica.start(Stores::New).await?;
             replica.elect().await?;
-        } else if origin.record.holds_log {
-            replica.start(Stores::Existing).await?;
+        } else if origin.record.holds_log && origin.record.unfit.is_none() {
+            opened = replica.start(Stores::Existing).await;
         }
         let handle = NodeHandle::new(
             config,
@@ -208,6 +209,20 @@ impl Node {
             client_port,
             Arc::new(peer_port),
         );
+        let keeper = RaftKeeper {
+            replica: Arc::clone(handle.replica()),
+            record: Arc::clone(&handle.context.record),
+            role: Arc::clone(&handle.role),
+            peer_port: Arc::clone(&handle.context.peer_port),
+        };
+        if let Some(flaw) = keeper.record.flaw() {
+            keeper.role.suspend(flaw).await;
+        } else if let Err(error) = opened
+            && let Err(error) = keeper.survive(error).await
+        {
+            handle.directory().require_log()?;
+            return Err(error.into());
+        }
         let (replica, members) = (handle.replica(), &handle.context.members);
         members.observe_removed(None);
         members.learn();
@@ -243,20 +258,18 @@ impl Node {
         };
         node.serve_peers([peer_listener].into_iter().chain(network_listener));
         // The other voters usually respond at once, so the node is ready when this returns.
-        let keeper = RaftKeeper {
-            replica: Arc::clone(node.handle.replica()),
-            record: Arc::clone(&node.handle.context.record),
-            role: Arc::clone(&node.handle.role),
-        };
         let replica = node.handle.replica();
         let deadline = runtime::now() + replica.rollback_check().timeout();
         // The waits of the check follow the links, so these are measured meanwhile.
         let pacer = Pacer::new(Arc::clone(replica), node.handle.has_leader.clone());
         let mut pacing = Box::pin(pacer.run());
-        tokio::select! {
+        let compared = tokio::select! {
             biased;
-            compared = keeper.compare_memory(deadline) => compared?,
-            () = &mut pacing => {}
+            compared = replica.rollback_check().run(deadline) => compared,
+            () = &mut pacing => Ok(()),
+        };
+        if let Err(error) = compared {
+            keeper.survive(error).await?;
         }
         if replica.raft().is_some() && !replica.rollback_check().passed() {
             tracing::warn!(
@@ -306,9 +319,8 @@ impl Node {
         Arc::clone(&self.handle)
     }
 
-    /// Waits until the node cannot go on, and says why: a peer that could not be asked before
-    /// remembers that this node acknowledged more than it holds, the leader contradicts the log, or
-    /// an entry is unknown to this version. The next start of this version would fail too.
+    /// Waits until the node cannot go on, and says why: it is a second copy of a member, or an
+    /// entry is unknown to this version. The next start of this version would fail too.
     pub async fn failed(&mut self) -> NodeError {
         match &mut self.keeper {
             Some(keeper) => match keeper.await {

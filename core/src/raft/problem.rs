@@ -22,14 +22,13 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 pub struct Problem {
     /// Why the node does not write, for people.
     reason: Mutex<Option<String>>,
-    /// The damage that a read has found. It is reported for as long as the process lives, because
-    /// nothing repairs it.
+    /// The damage that a read has found. It is reported until the stores are replaced.
     damage: Mutex<Option<String>>,
     /// When a failed read was last logged.
     failed_read: Mutex<Option<Instant>>,
     /// Why the node has to stop, until the reason is taken.
     fatal: Mutex<Option<StartError>>,
-    /// Set for good together with `fatal`.
+    /// Set together with `fatal`, until the stores are replaced.
     is_fatal: AtomicBool,
     /// Set while the disk is nearly full and the node refuses writes.
     full: Arc<AtomicBool>,
@@ -43,7 +42,7 @@ impl Problem {
     pub fn reason(&self) -> Option<String> {
         let reason = self.reason.lock();
         let full = || self.is_full().then(|| DISK_FULL.to_owned());
-        self.damage().or_else(|| reason.clone()).or_else(full)
+        reason.clone().or_else(|| self.damage()).or_else(full)
     }
 
     /// Sets or clears the reason why the node does not write.
@@ -83,8 +82,8 @@ impl Problem {
     fn note_damage(&self, error: &StateError) {
         let mut damage = self.damage.lock();
         if damage.is_none() {
-            tracing::error!(%error, "the stored state is damaged");
-            *damage = Some(error.to_string());
+            *damage = error.damage();
+            tracing::error!(error = *damage, "the stored state is damaged");
         }
     }
 
@@ -115,6 +114,12 @@ impl Problem {
     /// Notes such a recovery. Raft does not start again in this process.
     pub fn note_newer_epoch(&self, epoch: Epoch) {
         self.newer_epoch.get_or_init(|| epoch);
+    }
+
+    /// Forgets all that was wrong with stores that are gone.
+    pub fn forget_stores(&self) {
+        (*self.damage.lock(), *self.fatal.lock()) = (None, None);
+        self.is_fatal.store(false, Ordering::SeqCst);
     }
 
     /// Whether the disk is too full to take writes.

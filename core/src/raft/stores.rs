@@ -4,8 +4,11 @@ use std::io;
 use std::sync::Arc;
 
 use super::log::Log;
-use super::log::segments::{PeerPosition, SegmentLog};
+use super::log::segments::{PeerPosition, Piggyback, SegmentLog, Step};
+use super::rollback::check::NOBODY;
 use super::rollback::divergence::Divergence;
+use super::rollback::fence::Fence;
+use super::types::Vote;
 use crate::ids::NodeId;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
@@ -20,8 +23,7 @@ pub enum Stores {
     Existing,
     /// The stores may be created: at bootstrap, and when a member begins to receive the log.
     ///
-    /// The node has acknowledged nothing with these stores. Peers could only remember an earlier
-    /// period as a standby, whose log was deleted on purpose.
+    /// The node has acknowledged nothing with these stores. Their fence covers all earlier stores.
     New,
 }
 
@@ -62,6 +64,12 @@ pub enum StartError {
         /// The contradiction.
         divergence: Divergence,
     },
+    /// Another incarnation of this member runs.
+    #[error("{voter} refuses this node, because {}", Unfit::SecondCopy)]
+    SecondCopy {
+        /// The name of the voter that has refused this node.
+        voter: String,
+    },
     /// Raft refused to start.
     #[error("raft: {0}")]
     Raft(String),
@@ -79,6 +87,16 @@ impl StartError {
         )
     }
 
+    /// The file and its damage without any advice, if log or state are damaged or missing.
+    #[must_use]
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Database(error) => error.damage(),
+            Self::State(error) => error.damage(),
+            _ => None,
+        }
+    }
+
     pub(super) fn raft(error: impl std::fmt::Display) -> Self {
         Self::Raft(cause_of(error))
     }
@@ -87,7 +105,9 @@ impl StartError {
     pub(super) fn not_applied(error: io::Error) -> Self {
         match error.downcast::<StateError>() {
             Ok(error) => Self::State(error),
-            Err(error) => Self::raft(error),
+            Err(error) => error
+                .downcast::<DatabaseError>()
+                .map_or_else(Self::raft, Self::Database),
         }
     }
 }
@@ -133,13 +153,24 @@ impl OpenStores {
     }
 }
 
-/// Creates the stores of the node `me`, which will receive everything from others.
+/// Creates the stores of the node `me`. Only the first node of a cluster needs no `fence`.
 ///
 /// # Errors
 /// When they cannot be created.
-pub fn make_stores(databases: &Databases, me: NodeId) -> Result<(), StartError> {
+pub fn make_stores(
+    databases: &Databases,
+    me: NodeId,
+    fence: Option<Fence>,
+) -> Result<(), StartError> {
     rewrite_wal(databases)?;
-    SegmentLog::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
+    let (mut log, _) = SegmentLog::open(runtime::disk(), databases, OpenMode::CreateIfMissing, me)?;
+    if let Some(position) = fence.map(|fence| fence.raise(PeerPosition::default())) {
+        let fence = Piggyback {
+            peer_positions: vec![(NOBODY, position)],
+            ..Piggyback::default()
+        };
+        log.write(&[Step::Vote(Vote::new(position.term, NOBODY))], &fence)?;
+    }
     State::open(databases, OpenMode::CreateIfMissing)?.make_durable()?;
     Ok(())
 }

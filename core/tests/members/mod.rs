@@ -234,7 +234,7 @@ fn a_machine_that_advertises_a_wrong_address_says_so() {
 }
 
 #[test]
-fn an_older_copy_of_the_data_takes_no_part_alone_and_ends_when_a_peer_remembers() {
+fn an_older_copy_of_the_data_takes_no_part_alone_and_is_mended_when_a_peer_remembers() {
     let mut world = World::cluster(&["a", "b", "c"]);
     put(&world, "a", "key", "old");
     assert_eq!(world.stop("c"), Some(0));
@@ -257,10 +257,12 @@ fn an_older_copy_of_the_data_takes_no_part_alone_and_ends_when_a_peer_remembers(
     for name in ["a", "b"] {
         world.start(name, &["start", "--existing"]);
     }
-    assert_eq!(world.ends("c"), Some(DATA_DIRECTORY));
-    // Whoever obeys on all nodes of a restored cluster must not lose the newest copy.
-    let advice = ["put back to an older state", "Keep the directory"];
-    assert!(world.logged("c", &advice) > 0);
+    eventually("it is mended", || {
+        world.ask("a", &["status"]).code == Some(0)
+            && world.path("c").join("before-repair-1/repair.json").exists()
+    });
+    assert!(world.logged("c", &["put back to an older state"]) > 0);
+    assert_eq!(get(&world, "c", "key").as_deref(), Some("new"));
     assert_eq!(get(&world, "a", "key").as_deref(), Some("new"));
 }
 

@@ -46,6 +46,8 @@ const FILES: &[(&str, &str)] = files![
     "leaders",
     "damage",
     "rot",
+    "repairs",
+    "clones",
     "amnesia",
     "recovery",
     "restore",

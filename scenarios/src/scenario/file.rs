@@ -192,7 +192,9 @@ impl Scenario {
         for kind in &faults.draw {
             offered("faults.draw", *kind, kinds)?;
         }
-        let in_swarm = |kind: &Kind| *kind != Kind::IgnoredSyncs && !faults.except.contains(kind);
+        let in_swarm = |kind: &Kind| {
+            !matches!(kind, Kind::Clone | Kind::IgnoredSyncs) && !faults.except.contains(kind)
+        };
         for kind in Kind::all().filter(|kind| faults.swarm && in_swarm(kind)) {
             offered("faults.swarm", kind, kinds)?;
         }

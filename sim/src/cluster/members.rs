@@ -13,7 +13,7 @@ use super::{Cluster, RETRY};
 use crate::engine::Engine;
 use crate::faults::{Damage, Fault, MemberChange};
 use crate::host::HostId;
-use crate::liveness::{NodeStatus, NotYet, Presence};
+use crate::liveness::NotYet;
 use crate::trace::Place;
 use crate::world::{Outcome, Pending, SimulatedTime, World};
 
@@ -23,9 +23,8 @@ const FEWEST_MEMBERS: usize = 3;
 /// How long an operator waits for a change before asking again.
 const REPEAT_AFTER: Duration = Duration::from_secs(20);
 
-/// A node over a suspect disk is replaced if it is unhealthy for this long while nothing else is
-/// wrong.
-const UNHEALTHY_FOR: Duration = Duration::from_secs(10);
+/// The files without which a node cannot reach its peers, and so cannot mend itself.
+const IDENTITY_FILES: [&str; 4] = ["node.key", "node.crt", "members.view", "identity.json"];
 /// Part of the response to a machine whose join line has been used.
 const USED_UP: &str = "used up";
 /// Part of the error of a machine whose join line is older than the cluster's CA.
@@ -33,7 +32,7 @@ const OUTDATED: &str = "make a new one";
 /// Part of the response to a machine whose name belongs to a member. The machine has been admitted
 /// before, and has lost its identity with its disk.
 const TAKEN: &str = "is taken";
-/// The count of nodes that have found damage on their disks.
+/// The count of nodes with damage that needs an operator.
 const FOUND: &str = "damage-found";
 /// Why a member is neither damaged nor killed for good.
 const NEEDED: &str = "the voters cannot spare it";
@@ -78,6 +77,7 @@ impl<E: Engine> Cluster<'_, E> {
             MemberChange::JoinTwice => self.join_two(),
             MemberChange::RotateCa => self.rotate(),
             MemberChange::Move(host) => self.move_address(host),
+            MemberChange::Clone(host) => self.clone_in_calm(host),
             MemberChange::Leave(host) => self.let_go(host, Goal::Leave),
             MemberChange::Restart(host) => self.restart(host),
             MemberChange::Lead(host) => self.ask_to_lead(host),
@@ -147,50 +147,19 @@ impl<E: Engine> Cluster<'_, E> {
         self.inner(host).map(|inner| inner.identity().node.0)
     }
 
-    /// Replaces a node that reports damage on its disk.
-    pub(super) fn replace_damaged(&mut self, host: HostId, why: String) {
-        self.world.count(Place::Host(host), FOUND, why);
-        self.replace(host.number());
-    }
-
-    /// Replaces nodes over suspect disks that stay unhealthy although nothing else is wrong any
-    /// more.
-    fn replace_unhealthy(&mut self) {
-        let Some(mut unhealthy) = self.unhealthy.take() else {
-            return;
-        };
-        let now = self.world.now();
+    /// Replaces nodes over suspect disks that have lost their identity, or have given up after
+    /// many repairs. All other damage has to be mended without an operator.
+    fn replace_beyond_repair(&mut self) {
         for host in self.world.suspect().clone() {
-            let Some(why) = self.problem(host) else {
-                unhealthy.remove(&host);
-                continue;
-            };
-            if now - *unhealthy.entry(host).or_insert(now) >= UNHEALTHY_FOR {
-                self.replace_damaged(host, why);
+            let is_lost = |why: &String| IDENTITY_FILES.iter().any(|file| why.contains(file));
+            let has_given_up = self
+                .inner(host)
+                .is_some_and(|node| node.repairs().has_given_up);
+            let why = has_given_up.then(|| "it has given up".to_owned());
+            if let Some(why) = why.or(self.refusal(host).filter(is_lost)) {
+                self.world.count(Place::Host(host), FOUND, why);
+                self.replace(host.number());
             }
-        }
-        self.unhealthy = Some(unhealthy);
-    }
-
-    /// The problem that an operator sees with a node.
-    fn problem(&self, host: HostId) -> Option<String> {
-        let status = self.status_of(host);
-        match status.presence {
-            Presence::Starting(why) => Some(why),
-            Presence::Down => None,
-            Presence::Up if status.problem.is_some() => status.problem,
-            Presence::Up => (status.leader.is_none()).then(|| "it hears of no leader".to_owned()),
-        }
-    }
-
-    /// Replaces nodes over suspect disks that cannot compute the digest of their state.
-    pub(super) fn replace_unreadable(&mut self, nodes: &[NodeStatus]) {
-        let unreadable = |node: &&NodeStatus| {
-            let up = node.keeps_log && node.presence == Presence::Up;
-            up && node.digest.is_none() && self.world.suspect().contains(&node.host)
-        };
-        for node in nodes.iter().filter(unreadable).collect::<Vec<_>>() {
-            self.replace_damaged(node.host, "its state cannot be read".to_owned());
         }
     }
 
@@ -213,7 +182,8 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     pub(super) fn changes_done(&mut self) -> Result<(), NotYet> {
-        self.replace_unhealthy();
+        self.replace_beyond_repair();
+        self.clones_are_refused()?;
         self.remove_liars();
         self.drive_changes();
         let Some(request) = self.changes.first() else {

@@ -9,6 +9,7 @@
 //! `handles` has what a test does to a node or a link. `outage` says what a fault takes away, and
 //! `probing` holds the cluster to the rule of progress. `memory` compares what a node holds in
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
+//! `clones` starts second copies of members.
 //! `difference` names the rows in which two states differ. `reporting` compares what a node tells
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
 //! `quiet` starts nodes while nobody writes. `void_lines` and `void_certificates` try what must
@@ -18,6 +19,7 @@
 //! connects clients, also over TLS. `timeline` notes what has disturbed the cluster.
 
 mod ageing;
+mod clones;
 mod dialer;
 mod difference;
 mod disaster;
@@ -44,7 +46,7 @@ mod view;
 mod void_certificates;
 mod void_lines;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,9 +100,8 @@ pub struct Cluster<'world, E: Engine> {
     rotation: Option<RotationRequest>,
     /// The members whose data was damaged. Each of them may have to be replaced.
     damaged: BTreeSet<u64>,
-    /// Since when each node over a suspect disk has been unhealthy. None before the heal, because
-    /// other faults may be the reason then.
-    unhealthy: Option<BTreeMap<HostId, Duration>>,
+    /// The machines that were started on a copy of a member's disk.
+    clones: Vec<HostId>,
     intruders: Intruders,
     timing: Timing,
     /// What the injected faults take away, each until its end.
@@ -152,22 +153,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
         // The machines in reserve have the disks and clocks of the others.
         let mut clocks = options.clocks.iter().cycle();
         for (host, speed) in machines.zip(options.disks.iter().cycle()) {
-            let (shown, lines) = (Arc::clone(&registry), Arc::clone(&operator));
-            let settings = Settings {
-                timing,
-                standbys: options.standbys,
-                kubernetes: options.kubernetes,
-                sql: options.sql,
-                tls: options.tls,
-                failure_domain: options.failure_domain(host),
-            };
-            world.plug(
-                host,
-                Arc::new(move || {
-                    let (shown, lines) = (Arc::clone(&shown), Arc::clone(&lines));
-                    Box::pin(run_service(host, settings.clone(), shown, lines))
-                }),
-            );
+            plug_service(world, host, &options, &registry, &operator);
             world.machine(host).disk().set_speed(*speed);
             if let Some(error) = clocks.next() {
                 world.machine(host).clock().build(*error);
@@ -206,7 +192,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             changes: Vec::new(),
             rotation: None,
             damaged: BTreeSet::new(),
-            unhealthy: None,
+            clones: Vec::new(),
             intruders: Intruders::default(),
             timing,
             outages: Vec::new(),
@@ -375,7 +361,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     /// Ends every fault and starts what is down.
     ///
     /// A machine with a suspect disk is started again, so that its node has only the disk to read
-    /// from. If the node refuses to start or stays unhealthy, it is [replaced](Self::replace).
+    /// from.
     pub fn heal(&mut self) {
         let _ = self.world.heal();
         self.outages.clear();
@@ -383,12 +369,8 @@ impl<'world, E: Engine> Cluster<'world, E> {
         self.intruders.end();
         let fakes = Arc::clone(&self.operator.lock().fakes);
         fakes.lock().is_healed = true;
-        self.unhealthy = Some(BTreeMap::new());
         for host in self.world.suspect().clone() {
-            match self.refusal(host) {
-                Some(why) => self.replace_damaged(host, why),
-                None => drop(self.world.reboot(host)),
-            }
+            let _ = self.world.reboot(host);
         }
         let is_removal = |request: &&MemberRequest| matches!(request.what, Goal::Remove(_));
         let dead = Vec::from_iter(self.changes.iter().filter(is_removal).map(|it| it.host));
@@ -400,4 +382,30 @@ impl<'world, E: Engine> Cluster<'world, E> {
 
 fn hosts(numbers: &[u16]) -> Vec<HostId> {
     numbers.iter().copied().map(HostId::new).collect()
+}
+
+/// Plugs a machine in, with the service that runs its node.
+fn plug_service<E: Engine>(
+    world: &mut SimulatedWorld<E>,
+    host: HostId,
+    options: &Options,
+    registry: &Registry,
+    operator: &SharedOperator,
+) {
+    let (shown, lines) = (Arc::clone(registry), Arc::clone(operator));
+    let settings = Settings {
+        timing: Timing::new(options.heartbeat).trimmed(options.trimming),
+        standbys: options.standbys,
+        kubernetes: options.kubernetes,
+        sql: options.sql,
+        tls: options.tls,
+        failure_domain: options.failure_domain(host),
+    };
+    world.plug(
+        host,
+        Arc::new(move || {
+            let (shown, lines) = (Arc::clone(&shown), Arc::clone(&lines));
+            Box::pin(run_service(host, settings.clone(), shown, lines))
+        }),
+    );
 }

@@ -79,6 +79,14 @@ impl<E: Engine> Cluster<'_, E> {
         Some(inner.replica().peers().tls().validity().not_after)
     }
 
+    /// What a node has mended from its peers. Nothing if the node is not up.
+    #[must_use]
+    pub fn repairs(&self, number: u16) -> quorate::proto::peer::RepairReport {
+        self.inner(HostId::new(number))
+            .map(|node| node.repairs())
+            .unwrap_or_default()
+    }
+
     /// Whether a node is up.
     #[must_use]
     pub fn is_up(&self, number: u16) -> bool {
@@ -237,7 +245,6 @@ impl<E: Engine> Cluster<'_, E> {
             self.world.advance(self.timing.heartbeat());
         }
         let nodes = self.status_with_digests();
-        self.replace_unreadable(&nodes);
         converged(&nodes, wanted)?;
         states_equal(&nodes)?;
         self.memory_agrees()?;

@@ -303,6 +303,7 @@ async fn tell(
         Call::Status => members.status(StatusRequest {}).await.map(drop),
         Call::Describe => {
             let description = Description {
+                incarnation: 0,
                 peer_addresses: addresses(lies),
                 client_addresses: addresses(lies),
                 failure_domain: "d1".to_owned(),
@@ -320,7 +321,13 @@ async fn tell(
                     peer_addresses: addresses(lies),
                 });
             let nodes = nodes.collect();
-            members.probe(ProbeRequest { nodes }).await.map(drop)
+            members
+                .probe(ProbeRequest {
+                    nodes,
+                    incarnation: 0,
+                })
+                .await
+                .map(drop)
         }
         Call::Renew => {
             let csr = lies.bytes(300).into();

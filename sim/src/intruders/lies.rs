@@ -129,6 +129,7 @@ impl Lies {
         });
         let entries = entries.collect();
         AppendRequest {
+            acknowledged: None,
             route: self.route(to),
             vote: self.vote(true),
             previous,

@@ -1,20 +1,21 @@
-//! Disks that were put back to an older state. Their node refuses to start, and its machine joins
-//! as a new member.
+//! Disks that were damaged, copied or put back to an older state. Their node mends itself.
 
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::proto::peer::VoteRequest;
+use quorate::proto::store::Vote;
 use quorate::runtime::{Disk, Found};
 use quorate_sim::disk::Image;
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{Damage, MemberChange};
-use quorate_sim::liveness::Presence;
-use quorate_sim::net::{Effect, Rule};
+use quorate_sim::liveness::states_equal;
+use quorate_sim::net::{Effect, Rule, groups};
 use quorate_sim::prelude::*;
 use quorate_sim::world::Outcome;
 
 over_both_engines![
-    older_image_is_refused_until_an_operator_wipes_it,
+    older_image_is_mended_from_the_peers,
     older_image_behind_a_partition_does_not_vote,
     older_image_waits_for_the_leader_that_others_hear,
     older_image_waits_for_a_leader_that_comes_back,
@@ -23,22 +24,26 @@ over_both_engines![
     older_image_elects_nobody_who_lacks_an_entry,
     refused_image_stays_refused_without_the_node_that_remembers,
     voter_with_the_image_of_a_spare_does_not_vote,
-    standby_with_the_image_of_a_spare_does_not_start_a_log,
-    voter_with_writes_that_the_others_lost_stops_for_good,
+    standby_with_the_image_of_a_spare_gets_the_log_again,
+    voter_with_writes_that_the_others_lost_keeps_them_aside,
     leader_that_adopts_a_vote_for_nobody_names_no_leader,
-    node_without_its_log_does_not_start,
+    node_that_lacks_a_file_is_mended,
     damage_that_would_take_the_quorum_is_skipped,
+    damaged_node_keeps_what_may_be_the_last_copy,
+    damaged_node_exposes_an_older_image,
+    empty_log_elects_nobody_who_lacks_its_fence,
+    node_that_is_damaged_again_and_again_names_its_disk,
+    refused_clone_stays_out_behind_a_partition,
+    one_copy_ends_when_a_partition_between_them_heals,
 ];
 
-/// The message of a node that refuses to start.
-fn refusal<E: Engine>(cluster: &Cluster<'_, E>, number: u16) -> String {
-    let host = HostId::new(number);
-    let nodes = cluster.status();
-    let node = nodes.iter().find(|node| node.host == host);
-    match node.map(|node| node.presence.clone()) {
-        Some(Presence::Starting(why)) => why,
-        other => panic!("n{number} is not refused: {other:?}"),
-    }
+/// The problem that a node reports.
+fn problem<E: Engine>(cluster: &Cluster<'_, E>, number: u16) -> String {
+    cluster
+        .status()
+        .remove(usize::from(number) - 1)
+        .problem
+        .unwrap_or_default()
 }
 
 /// Writes through the leader, so that the leader has seen the others acknowledge.
@@ -86,31 +91,31 @@ fn newest_image<E: Engine>(cluster: &mut Cluster<'_, E>) -> (u16, [u16; 2], Imag
 }
 
 fn assert_forgetful<E: Engine>(cluster: &Cluster<'_, E>, number: u16) {
-    let why = refusal(cluster, number);
+    let why = cluster.repairs(number).recent;
     assert!(why.contains("put back to an older state"), "{why}");
 }
 
-/// After the heal the node is replaced, and no data is lost.
-fn assert_replaced<E: Engine>(cluster: &mut Cluster<'_, E>, leader: u16) {
+/// After the heal the node is mended without an operator, and no data is lost.
+fn assert_mended<E: Engine>(cluster: &mut Cluster<'_, E>, leader: u16) {
     cluster.heal();
     cluster
         .converge(Duration::from_secs(120))
-        .expect("wiped, it joins anew");
+        .expect("it mends itself");
     assert_eq!(cluster.get(leader, "after3").as_deref(), Some("value"));
     cluster.assert_sound();
-    assert_eq!(cluster.world().fired()["member-replaced"], 1);
+    assert!(!cluster.world().fired().contains_key("member-replaced"));
 }
 
 /// The leader counts on entries that this node has acknowledged, and its vote could elect a node
 /// that lacks committed entries.
-fn older_image_is_refused_until_an_operator_wipes_it<E: Engine>() {
+fn older_image_is_mended_from_the_peers<E: Engine>() {
     in_cluster::<E, _>(Seed::new(8), Options::none(3), Keep::Last(60), |cluster| {
         let (leader, forgetful, image) = older_image(cluster);
         cluster.world().put_back(HostId::new(forgetful), image);
         cluster.advance(Duration::from_secs(5));
         assert_forgetful(cluster, forgetful);
         write(cluster, leader, "meanwhile");
-        assert_replaced(cluster, leader);
+        assert_mended(cluster, leader);
         assert_eq!(cluster.world().fired()["disk-stale-image"], 1);
         assert!(cluster.world().observer().told()["memory compared and found older"] > 0);
     });
@@ -131,7 +136,7 @@ fn older_image_behind_a_partition_does_not_vote<E: Engine>() {
 
         cluster.advance(Duration::from_secs(15));
         assert_forgetful(cluster, forgetful);
-        assert_replaced(cluster, leader);
+        assert_mended(cluster, leader);
     });
 }
 
@@ -155,7 +160,7 @@ fn older_image_waits_for_the_leader_that_others_hear<E: Engine>() {
 
         cluster.advance(Duration::from_secs(15));
         assert_forgetful(cluster, forgetful);
-        assert_replaced(cluster, leader);
+        assert_mended(cluster, leader);
     });
 }
 
@@ -205,7 +210,7 @@ fn voter_that_starts_as_the_leader_dies_serves_within_five_seconds<E: Engine>() 
 /// The loss that the rollback check admits: the only voter that remembers stays away, and the two
 /// others go on without its last writes. Their log may be shorter or longer than that voter's. They
 /// may also have forgotten elections, whose terms they must not use again.
-fn voter_with_writes_that_the_others_lost_stops_for_good<E: Engine>() {
+fn voter_with_writes_that_the_others_lost_keeps_them_aside<E: Engine>() {
     for (later_writes, elections) in [(1, 0), (30, 0), (30, 1), (30, 4)] {
         in_cluster::<E, _>(Seed::new(40), Options::none(3), Keep::Last(60), |cluster| {
             let (holder, [forgetful, absent], image) = newest_image(cluster);
@@ -229,14 +234,23 @@ fn voter_with_writes_that_the_others_lost_stops_for_good<E: Engine>() {
 
             let _ = cluster.node(holder).start();
             cluster.advance(Duration::from_secs(5));
-            assert!(refusal(cluster, holder).contains("has lost writes"));
-            assert!(cluster.put(absent, "key", "value").is_ok());
-
-            // The node remembers without its peers.
-            let _ = cluster.partition(&[holder]);
-            let _ = cluster.node(holder).crash().start();
-            cluster.advance(Duration::from_secs(5));
-            assert!(refusal(cluster, holder).contains("has lost writes"));
+            let repairs = cluster.repairs(holder);
+            assert!(repairs.recent.contains("has lost writes"), "{repairs:?}");
+            let list = Path::new(&repairs.only_copies[0]).join("unshared-entries.txt");
+            let list = cluster
+                .world()
+                .machine(HostId::new(holder))
+                .disk()
+                .mount()
+                .read(&list);
+            let list =
+                String::from_utf8(list.expect("it is read").expect("it is there")).expect("text");
+            assert!(
+                list.contains("lost0") && list.contains("lost9") && !list.contains("before"),
+                "{list}"
+            );
+            assert_eq!(cluster.get(holder, "many0").as_deref(), Some("value"));
+            assert_eq!(states_equal(&cluster.status_with_digests()), Ok(()));
             assert_eq!(cluster.findings().1, [], "no node panics");
         });
     }
@@ -281,7 +295,7 @@ fn older_image_is_refused_when_all_start_at_once<E: Engine>() {
             }
             cluster.advance(Duration::from_secs(5));
             assert_forgetful(cluster, forgetful);
-            assert_replaced(cluster, leader);
+            assert_mended(cluster, leader);
         });
     }
 }
@@ -322,15 +336,17 @@ fn older_image_elects_nobody_who_lacks_an_entry<E: Engine>() {
 fn refused_image_stays_refused_without_the_node_that_remembers<E: Engine>() {
     in_cluster::<E, _>(Seed::new(11), Options::none(3), Keep::Last(60), |cluster| {
         let (leader, forgetful, image) = older_image(cluster);
+        let third = 6 - leader - forgetful;
+        let _ = cluster.node(third).crash();
         cluster.world().put_back(HostId::new(forgetful), image);
         cluster.advance(Duration::from_secs(5));
-        assert_forgetful(cluster, forgetful);
-
         let _ = cluster.node(leader).crash();
         let _ = cluster.node(forgetful).crash().start();
+        let _ = cluster.node(third).start();
         cluster.advance(Duration::from_secs(30));
-        assert_forgetful(cluster, forgetful);
-        assert_replaced(cluster, leader);
+        assert!(problem(cluster, forgetful).contains("put back to an older state"));
+        assert_eq!(cluster.leader(), None);
+        assert_mended(cluster, leader);
     });
 }
 
@@ -363,13 +379,12 @@ fn spare_and_its_image<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16) -> 
     image
 }
 
-/// With the image of a spare, a node learns that it has another role now. It refuses its next
-/// start, and is replaced.
-fn assert_spare_s_image_is_refused<E: Engine>(
+/// With the image of a spare, a node learns that it has another role now. It begins a new log.
+fn assert_spare_s_image_is_mended<E: Engine>(
     cluster: &mut Cluster<'_, E>,
     number: u16,
     image: Image,
-    path: &str,
+    repairs: u64,
 ) {
     let leader = cluster.leader().expect("a cluster that was formed has one");
     write(cluster, leader, "after");
@@ -381,12 +396,8 @@ fn assert_spare_s_image_is_refused<E: Engine>(
     assert!(has_received, "{}", cluster.describe());
     cluster.world().put_back(HostId::new(number), image);
     cluster.advance(Duration::from_secs(5));
-    let told = cluster.world().observer().told();
-    assert!(told.contains_key(path), "{told:?}");
-    let _ = cluster.node(number).crash().start();
-    cluster.advance(Duration::from_secs(5));
-    assert_forgetful(cluster, number);
-    assert_replaced(cluster, leader);
+    assert_eq!(cluster.repairs(number).count, repairs);
+    assert_mended(cluster, leader);
 }
 
 fn with_a_newcomer(nodes: u16) -> Options {
@@ -407,50 +418,208 @@ fn voter_with_the_image_of_a_spare_does_not_vote<E: Engine>() {
             cluster.votes(3)
         });
         assert!(votes, "{}", cluster.describe());
-        assert_spare_s_image_is_refused(cluster, 3, image, "voter found to be without a log");
+        assert_spare_s_image_is_mended(cluster, 3, image, 1);
     });
 }
 
 /// The node is the fourth, so it never votes. But the leader counts on what it has acknowledged,
-/// and would never send that again.
-fn standby_with_the_image_of_a_spare_does_not_start_a_log<E: Engine>() {
+/// and has to send that again.
+fn standby_with_the_image_of_a_spare_gets_the_log_again<E: Engine>() {
     let options = with_a_newcomer(3);
     in_cluster::<E, _>(Seed::new(13), options, Keep::Last(60), |cluster| {
         let image = spare_and_its_image(cluster, 4);
         cluster.advance(Duration::from_millis(200));
         assert!(!cluster.votes(4), "{}", cluster.describe());
-        assert_spare_s_image_is_refused(cluster, 4, image, "standby found to be without a log");
+        assert_spare_s_image_is_mended(cluster, 4, image, 0);
     });
 }
 
-/// A node with an identity and without its log would be a voter that has forgotten everything.
-fn node_without_its_log_does_not_start<E: Engine>() {
-    in_cluster::<E, _>(Seed::new(9), Options::none(3), Keep::Last(60), |cluster| {
-        let leader = cluster.leader().expect("a cluster that was formed has one");
-        let robbed = 1 + leader % 3;
-        write(cluster, leader, "before");
-        let _ = cluster.node(robbed).kill();
-        let disk = cluster.world().machine(HostId::new(robbed)).disk().clone();
-        let files = disk.mount();
-        let newest = disk
-            .files()
-            .into_iter()
-            .rfind(|file| file.ends_with(".wal"));
-        let newest = newest.expect("a log has a segment");
-        files.remove(Path::new(&newest)).expect("it was there");
-        let _ = cluster.node(robbed).start();
-        cluster.advance(Duration::from_secs(5));
-        let why = refusal(cluster, robbed);
-        assert!(why.contains(&newest), "{why}");
-        write(cluster, leader, "meanwhile");
+/// Kills a node, removes its last file whose name has this end, and starts it. Returns the path.
+fn rob<E: Engine>(cluster: &mut Cluster<'_, E>, number: u16, end: &str) -> String {
+    let _ = cluster.node(number).kill();
+    cluster.world().doubt(HostId::new(number));
+    let disk = cluster.world().machine(HostId::new(number)).disk().clone();
+    let mut files = disk.files().into_iter();
+    let file = files
+        .rfind(|file| file.ends_with(end) && !file.contains("before-repair"))
+        .expect("it is there");
+    disk.mount().remove(Path::new(&file)).expect("it was there");
+    let _ = cluster.node(number).start();
+    file
+}
 
-        cluster.replace(robbed);
-        cluster
-            .converge(Duration::from_secs(120))
-            .expect("wiped, it joins anew");
-        cluster.assert_sound();
-        assert_eq!(cluster.world().fired()["member-replaced"], 1);
+fn node_that_lacks_a_file_is_mended<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(9), Options::none(3), Keep::Last(60), |cluster| {
+        let (leader, ..) = older_image(cluster);
+        // Each node in turn, so that no original copy is left.
+        for (robbed, end) in (1..).zip([".wal", "log.head", "state.db"]) {
+            let file = rob(cluster, robbed, end);
+            cluster.advance(Duration::from_secs(5));
+            let repairs = cluster.repairs(robbed);
+            assert!(
+                repairs.recent.contains(&file) && !repairs.is_due,
+                "{file}: {repairs:?}"
+            );
+            assert_eq!(repairs.only_copies, [""; 0]);
+        }
+        assert_mended(cluster, leader);
     });
+}
+
+/// Only the damaged node and the absent leader have the last writes.
+fn damaged_node_keeps_what_may_be_the_last_copy<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(50), Options::none(3), Keep::Last(60), |cluster| {
+        let (leader, [robbed, behind], _) = newest_image(cluster);
+        let _ = cluster.node(behind).crash();
+        write(cluster, leader, "after");
+        let _ = cluster.node(leader).crash();
+        rob(cluster, robbed, "log.head");
+        let _ = cluster.node(behind).start();
+        cluster.advance(Duration::from_secs(30));
+        let why = problem(cluster, robbed);
+        assert!(
+            why.contains("keeps its files") && why.contains(&format!("n{leader}")),
+            "{why}"
+        );
+        assert_eq!((cluster.leader(), cluster.repairs(robbed).count), (None, 0));
+        assert_mended(cluster, leader);
+    });
+}
+
+/// The damaged node is the only one that remembers. The two others must not go on without its
+/// writes, and then give it a fence.
+fn damaged_node_exposes_an_older_image<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(51), Options::none(3), Keep::Last(60), |cluster| {
+        let (leader, [forgetful, behind], image) = newest_image(cluster);
+        let _ = cluster.node(behind).crash();
+        write(cluster, leader, "after");
+        rob(cluster, leader, "state.db");
+        cluster.world().put_back(HostId::new(forgetful), image);
+        let _ = cluster.node(behind).start();
+        cluster.advance(Duration::from_secs(30));
+        assert!(
+            problem(cluster, forgetful).contains("older state"),
+            "{}",
+            cluster.describe()
+        );
+        assert_eq!((cluster.leader(), cluster.repairs(leader).count), (None, 0));
+    });
+}
+
+/// One of five voters lacks the last writes. A mended node with an empty log must not vote for it.
+fn empty_log_elects_nobody_who_lacks_its_fence<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(52), Options::none(5), Keep::Last(60), |cluster| {
+        let leader = cluster.leader().expect("the cluster has formed");
+        let [robbed, behind] = [1, 2].map(|step| 1 + (leader - 1 + step) % 5);
+        let _ = cluster.partition(&[behind]);
+        write(cluster, leader, "after");
+        rob(cluster, robbed, "log.head");
+        assert!((0..10_000).any(|_| {
+            cluster.advance(Duration::from_millis(1));
+            cluster.may_vote(robbed)
+        }));
+        let _ = cluster.world().heal();
+        let _ = cluster.partition(&[robbed, behind]);
+        let to = cluster
+            .on(robbed, |it| async move { it.peers().identity().node })
+            .expect("it is up");
+        cluster.advance(Duration::from_secs(5));
+        assert!(cluster.repairs(robbed).is_due, "it has no data yet");
+        let refusal = cluster.on(behind, move |it| async move {
+            let vote = Vote {
+                term: it.term() + 1,
+                node: it.peers().identity().node.0,
+                committed: false,
+            };
+            let last = it.report().await.expect("it runs").last;
+            let request = VoteRequest {
+                route: Some(it.peers().route(to)),
+                vote: Some(vote),
+                last,
+                leadership_transfer: false,
+            };
+            it.peers()
+                .client(to)
+                .vote(request)
+                .await
+                .err()
+                .map(|it| it.message().to_owned())
+        });
+        assert!(
+            refusal
+                .ok()
+                .flatten()
+                .is_some_and(|why| why.contains("longer log"))
+        );
+        assert_mended(cluster, leader);
+    });
+}
+
+fn node_that_is_damaged_again_and_again_names_its_disk<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(53), Options::none(3), Keep::Last(60), |cluster| {
+        let (_, robbed, _) = older_image(cluster);
+        for repairs in [1, 2, 3, 3] {
+            rob(cluster, robbed, "log.head");
+            cluster.advance(Duration::from_secs(5));
+            assert_eq!(cluster.repairs(robbed).count, repairs);
+        }
+        assert!(problem(cluster, robbed).contains("the disk of /data is failing"));
+        assert!(cluster.put_as_client(robbed, "forwarded", "value").is_ok());
+    });
+}
+
+/// Puts the leader and the original on one side of a partition, and the rest on the other.
+fn split<E: Engine>(
+    cluster: &mut Cluster<'_, E>,
+    [leader, original, third]: [u16; 3],
+    clone: HostId,
+) {
+    let sides = [
+        vec![HostId::new(leader), HostId::new(original)],
+        vec![HostId::new(third), clone],
+    ];
+    let _ = cluster.cut(groups(&sides));
+}
+
+fn refused_clone_stays_out_behind_a_partition<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(54), Options::none(3), Keep::Last(60), |cluster| {
+        let (leader, [original, third], _) = newest_image(cluster);
+        let clone = cluster.clone_machine(original);
+        let _ = cluster.world().start(clone);
+        cluster.advance(Duration::from_secs(2));
+        split(cluster, [leader, original, third], clone);
+        cluster.advance(Duration::from_secs(20));
+        assert!(cluster.is_refused_as_copy(clone));
+        assert!(cluster.put(third, "key", "value").is_err());
+        write(cluster, leader, "after");
+        assert_mended(cluster, leader);
+    });
+}
+
+/// The limit of incarnations: to the third voter the clone is a member that has moved.
+fn one_copy_ends_when_a_partition_between_them_heals<E: Engine>() {
+    for seed in 55..58 {
+        in_cluster::<E, _>(
+            Seed::new(seed),
+            Options::none(3),
+            Keep::Last(60),
+            |cluster| {
+                let (leader, [original, third], _) = newest_image(cluster);
+                let clone = cluster.clone_machine(original);
+                split(cluster, [leader, original, third], clone);
+                let _ = cluster.world().start(clone);
+                write(cluster, leader, "lost");
+                cluster.advance(Duration::from_secs(20));
+                write(cluster, third, "kept");
+                cluster.heal();
+                cluster.advance(Duration::from_secs(30));
+                let ended = [HostId::new(original), clone].map(|it| cluster.is_refused_as_copy(it));
+                assert_eq!(ended, [true, false], "seed {seed}: {}", cluster.describe());
+                assert_eq!(cluster.get(leader, "kept0").as_deref(), Some("value"));
+                assert_eq!(cluster.repairs(leader).only_copies.len(), 1);
+            },
+        );
+    }
 }
 
 fn damage_that_would_take_the_quorum_is_skipped<E: Engine>() {

@@ -4,12 +4,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::event::Event;
 use crate::node::directory::node_record::RecordFile;
+use crate::node::discovery::peer_port::PeerPort;
 use crate::node::error::NodeError;
 use crate::node::members::role_transition::RoleTransition;
 use crate::raft::replica::Replica;
 use crate::raft::stores::StartError;
-use crate::runtime::{self, Instant};
+use crate::runtime;
 use crate::storage::data_dir::Unfit;
 
 /// Starts Raft again after an error of the disk, once the disk can be written. Lets the node vote
@@ -18,15 +20,55 @@ pub(crate) struct RaftKeeper {
     pub(crate) replica: Arc<Replica>,
     pub(crate) record: Arc<RecordFile>,
     pub(crate) role: Arc<RoleTransition>,
+    pub(crate) peer_port: Arc<PeerPort>,
 }
 
 impl RaftKeeper {
-    /// Runs until a peer remembers more than this node holds, until the leader contradicts the log,
-    /// or until an entry is unknown to this version.
+    /// Runs until an error that no repair ends.
     pub(crate) async fn run(self) -> StartError {
-        match self.keep_running().await {
-            Ok(never) => match never {},
-            Err(error) => error,
+        loop {
+            let Err(error) = self.keep_running().await;
+            if let Err(error) = self.survive(error).await {
+                return error;
+            }
+        }
+    }
+
+    /// Begins the repair that `error` asks for.
+    ///
+    /// # Errors
+    /// With the same error if the node has to end: it is a second copy, an entry is unknown to this
+    /// version, or nobody else has its data.
+    pub(crate) async fn survive(&self, error: StartError) -> Result<(), StartError> {
+        if matches!(error, StartError::SecondCopy { .. }) {
+            runtime::observe(|| Event::Recovered {
+                path: "second copy refused",
+            });
+            // Without the mark, the next start could meet a partition that hides the other copy.
+            if let Err(error) = self.record.set_flaw(Some(Unfit::SecondCopy.into())) {
+                tracing::error!(%error, "cannot write down that this directory is a second copy");
+            }
+            self.replica.stop().await;
+            self.replica
+                .peers()
+                .announce_end_of_copy(&self.peer_port.addresses().join(","))
+                .await;
+        }
+        let flaw = self.role.repair.flaw_of(&error).ok_or(error)?;
+        self.role.suspend(flaw).await;
+        Ok(())
+    }
+
+    /// Checks whether a voter has refused this node as a second copy. Of two copies that a
+    /// partition has kept apart, the one that has a leader stays.
+    fn check_incarnation(&self) -> Result<(), StartError> {
+        let (replica, peers) = (&self.replica, self.replica.peers());
+        let stays = || replica.rollback_check().passed() && replica.leadership().is_in_touch();
+        match peers.incarnations().take_refusal() {
+            Some(voter) if !stays() => Err(StartError::SecondCopy {
+                voter: peers.name(voter),
+            }),
+            _ => Ok(()),
         }
     }
 
@@ -37,12 +79,10 @@ impl RaftKeeper {
         loop {
             runtime::next_round(round).await;
             if let Some(error) = replica.problem().take_fatal() {
-                if matches!(error, StartError::Diverged { .. }) {
-                    // After another start a snapshot could replace the only copy of some writes.
-                    let _refusal = self.record.write_unfit(Unfit::Diverged);
-                }
                 return Err(error);
             }
+            self.check_incarnation()?;
+            self.role.wake_if_damaged();
             stalled = self.note_stall(stalled);
             self.leave_stalled_disk().await;
             if !self.record.holds_log() {
@@ -52,7 +92,7 @@ impl RaftKeeper {
                 self.run_again(reason).await?;
             }
             let deadline = runtime::now() + replica.rollback_check().timeout() * 2;
-            self.compare_memory(deadline).await?;
+            replica.rollback_check().run(deadline).await?;
             replica.rollback_check().look_after_longest_log().await;
             replica.rollback_check().allow_elections();
         }
@@ -90,20 +130,6 @@ impl RaftKeeper {
         }
     }
 
-    /// Compares this node's log and vote with what its peers remember of them
-    /// ([`Replica::rollback_check`]). The peer that remembers more may not be there at the next
-    /// start, so the finding is written down, and the node does not start on this directory again.
-    ///
-    /// # Errors
-    /// When a peer remembers more than this node holds.
-    pub(crate) async fn compare_memory(&self, deadline: Instant) -> Result<(), StartError> {
-        let compared = self.replica.rollback_check().run(deadline).await;
-        if compared.is_err() {
-            let _refusal = self.record.write_unfit(Unfit::Outdated);
-        }
-        compared
-    }
-
     async fn run_again(&self, reason: String) -> Result<(), StartError> {
         let replica = &self.replica;
         tracing::error!(%reason, "raft ended; reads go on from what is there, and it is started again when the disk works");
@@ -112,7 +138,11 @@ impl RaftKeeper {
         replica.stop().await;
         while let Err(error) = self.role.restart_raft().await {
             match error {
-                NodeError::Start(error) if error.is_final() => return Err(error),
+                NodeError::Start(error)
+                    if error.is_final() || self.role.repair.flaw_of(&error).is_some() =>
+                {
+                    return Err(error);
+                }
                 error => told = error.to_string(),
             }
             replica.problem().set(Some(told.clone()));

@@ -26,7 +26,7 @@ pub(crate) fn create_cluster(
     let (record, ()) = staging.build(|staged| {
         let (record, _) = create_identity(staged, config)?;
         let databases = staged.databases();
-        make_stores(&databases, record.identity.node)?;
+        make_stores(&databases, record.identity.node, None)?;
         own_entries::write_first(&databases, record.identity.node)?;
         Ok::<_, NodeError>((record, ()))
     })?;

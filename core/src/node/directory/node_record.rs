@@ -9,12 +9,32 @@ use crate::storage::data_dir::{Directory, DirectoryError, NodeRecord, Unfit};
 pub(crate) struct RecordFile {
     directory: Directory,
     record: Mutex<NodeRecord>,
+    flaw: Mutex<Option<Flaw>>,
+}
+
+/// Why a node's log and state must not be used.
+#[derive(Clone, Debug)]
+pub(crate) struct Flaw {
+    /// The reason for people.
+    pub(crate) cause: String,
+    /// `None` for damage, which each start finds by itself.
+    pub(crate) unfit: Option<Unfit>,
+}
+
+impl From<Unfit> for Flaw {
+    fn from(unfit: Unfit) -> Self {
+        Self {
+            cause: unfit.to_string(),
+            unfit: Some(unfit),
+        }
+    }
 }
 
 impl RecordFile {
     pub(crate) fn new(directory: Directory, record: NodeRecord) -> Self {
         Self {
             directory,
+            flaw: Mutex::new(record.unfit.map(Flaw::from)),
             record: Mutex::new(record),
         }
     }
@@ -23,9 +43,11 @@ impl RecordFile {
         &self.directory
     }
 
-    /// Whether this node has a log and a state. A spare has neither.
+    /// Whether this node has a log and a state that it may use. A node that waits for its repair
+    /// has none, and acts as a spare.
     pub(crate) fn holds_log(&self) -> bool {
-        self.record.lock().holds_log
+        let is_sound = self.flaw.lock().is_none();
+        is_sound && self.record.lock().holds_log
     }
 
     /// The index of the member view for which the log was created.
@@ -53,15 +75,29 @@ impl RecordFile {
         })
     }
 
-    /// Records that the data here do not fit those of the other members, and returns the
-    /// error with which every start is refused from now on. If the file cannot be written, the next
-    /// start has to find it out again.
-    pub(crate) fn write_unfit(&self, reason: Unfit) -> DirectoryError {
-        if let Err(error) = self.write(|record| record.unfit = Some(reason)) {
-            tracing::error!(%error, "cannot write down that this directory must not be used again");
-        }
-        self.directory
-            .unfit(self.record.lock().name.clone(), reason)
+    /// Why the data here must not be used.
+    pub(crate) fn flaw(&self) -> Option<Flaw> {
+        self.flaw.lock().clone()
+    }
+
+    /// Takes the data out of use, or into use again. A finding of a peer is written down, because
+    /// that peer may be away at the next start.
+    ///
+    /// # Errors
+    /// When the file cannot be written. The flaw is in force all the same.
+    pub(crate) fn set_flaw(&self, flaw: Option<Flaw>) -> Result<(), DirectoryError> {
+        let unfit = flaw.as_ref().and_then(|flaw| flaw.unfit);
+        *self.flaw.lock() = flaw;
+        unfit.map_or(Ok(()), |_| self.write(|record| record.unfit = unfit))
+    }
+
+    /// Records that the flawed log and state are gone.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub(crate) fn write_set_aside(&self) -> Result<(), DirectoryError> {
+        self.write(|record| (record.holds_log, record.unfit) = (false, None))?;
+        self.set_flaw(None)
     }
 
     fn write(&self, change: impl FnOnce(&mut NodeRecord)) -> Result<(), DirectoryError> {

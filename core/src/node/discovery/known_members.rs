@@ -137,6 +137,17 @@ impl KnownMembers {
         }
     }
 
+    /// Uses `view` in place of one from a history that the cluster has lost, whatever its index.
+    ///
+    /// # Errors
+    /// When the view cannot be written.
+    pub(crate) fn replace(&self, view: MemberView) -> std::io::Result<()> {
+        self.replica.peers().shared_view().devalue();
+        self.changed_at.store(view.index.0, Ordering::Relaxed);
+        self.take(view);
+        self.files.keep_view(&self.view())
+    }
+
     /// Writes the view to disk unless it is there, and returns it.
     ///
     /// # Errors

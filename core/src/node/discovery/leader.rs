@@ -143,9 +143,18 @@ impl Leader {
         let others = nodes.into_iter().filter(|node| *node != self.me());
         let probes = others.map(|from| async move {
             let nodes = addresses::known(peers.shared_view(), &self.own());
-            let request = with_timeout(ProbeRequest { nodes }, timeout);
+            let request = with_timeout(
+                ProbeRequest {
+                    nodes,
+                    incarnation: peers.incarnations().own(),
+                },
+                timeout,
+            );
             let response = peers.membership(from).probe(request).await;
-            let response = response.ok()?.into_inner();
+            let response = response
+                .inspect_err(|error| peers.note_refusal(from, error))
+                .ok()?
+                .into_inner();
             addresses::learn(peers.shared_view(), self.me(), from, &response.nodes);
             let (term, leader) = (response.term, NodeId(response.leader));
             Some(Claim { term, leader, from })

@@ -69,6 +69,7 @@ impl MemberChanges {
             failure_domain,
             feature_level: crate::state::FEATURE_LEVEL,
             leaving,
+            incarnation: self.node.replica.peers().incarnations().own(),
         }
     }
 
@@ -201,7 +202,7 @@ impl MemberChanges {
 
     /// Reads a row of the member table, changes it and writes it back, with no other change of this
     /// leader's in between.
-    async fn change_row(
+    pub(crate) async fn change_row(
         &self,
         node: NodeId,
         change: impl FnOnce(Member) -> Member,
@@ -241,6 +242,34 @@ impl MemberChanges {
                 Ok(leader.remove(request).await?.into_inner())
             }
         }
+    }
+
+    /// Removes the member `name`, so that another node can take that name.
+    ///
+    /// # Errors
+    /// When the member still responds, and as for [`Self::remove`].
+    pub(crate) async fn remove_lost(&self, name: &str) -> Result<Done, Status> {
+        let (view, peers) = (self.node.members.view(), self.node.replica.peers());
+        if let Some(row) = find(name, view.members.values()) {
+            let (node, timeout) = (NodeId(row.id), self.node.replica.timing().request_timeout());
+            if row.name != name {
+                return Err(Status::invalid_argument(format!(
+                    "give the member's name, {}",
+                    row.name
+                )));
+            }
+            if node == self.node.identity().node || peers.report(node, timeout).await.is_some() {
+                return Err(Status::failed_precondition(format!(
+                    "{name} still runs, and mends damaged data by itself. To replace it all the same, stop it, and repeat this command on another member"
+                )));
+            }
+        }
+        self.remove(RemoveNodeRequest {
+            node: name.to_owned(),
+            force: true,
+            strict: false,
+        })
+        .await
     }
 
     /// As the leader: marks the member as leaving and waits until it is removed. The planner

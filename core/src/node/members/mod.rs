@@ -14,16 +14,20 @@
 //! | `leader_observations.rs` | what the leader has seen of the members in its term |
 //! | `member_reports.rs` | the leader's status requests to the members |
 //! | `role_transition.rs` | creates and removes log and state as the node's role asks for |
+//! | `fencing.rs` | how a node gets the leader's consent to an empty log |
+//! | `repair.rs` | sets flawed files aside, when the cluster does not need them |
 //! | `status_board.rs` | the status of the cluster, and this node's own report |
 //! | `token_bucket.rs` | a limit on the rate of requests |
 
 pub(super) mod admission;
 pub(super) mod certificates;
 pub(super) mod client_certificates;
+pub(super) mod fencing;
 mod leader_observations;
 pub(super) mod member_changes;
 pub(super) mod member_clocks;
 mod member_reports;
+pub(super) mod repair;
 mod role_changes;
 pub(super) mod role_controller;
 pub(super) mod role_transition;

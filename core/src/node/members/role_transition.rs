@@ -4,12 +4,8 @@
 //! databases are created and before they are removed. So a log that is missing although the file
 //! promises one is always an accident.
 //!
-//! Two cases show that the directory was rolled back to an older state, and the node then refuses
-//! to begin with an empty log:
-//!
-//! * The node is a voter. A node becomes a voter only after it has received the whole log.
-//! * The leader has heard this node acknowledge entries. A standby begins with an empty log only
-//!   once, and a leader that counts on the lost entries sends only what follows them.
+//! A node cannot know what it has promised with an earlier log, because its disk may be an old
+//! image. So every new log begins with a fence (`fencing.rs`), also after a repair (`repair.rs`).
 //!
 //! `identity.json` may itself be out of date, if the disk has lost a write. So databases are never
 //! deleted because of this file alone: the leader has to say that the node is a spare, or ask it to
@@ -17,10 +13,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use super::fencing::{self, Consent};
+use super::repair::Repair;
 use crate::event::Event;
 use crate::membership::Role;
-use crate::node::directory::node_record::RecordFile;
+use crate::node::directory::node_record::{Flaw, RecordFile};
 use crate::node::discovery::known_members::KnownMembers;
 use crate::node::error::NodeError;
 use crate::node::lasting_failure::LastingFailure;
@@ -30,11 +29,19 @@ use crate::runtime;
 use crate::runtime::fault_point;
 use crate::storage::data_dir::Unfit;
 
+/// The pause after a failure grows to so many times its first length.
+const LONGEST_PAUSE: u32 = 10;
+/// How often the files of earlier repairs are looked at.
+const OLD_FILES: Duration = Duration::from_secs(5);
+
 /// Gives the node the databases that its role needs.
 pub(crate) struct RoleTransition {
     replica: Arc<Replica>,
     record: Arc<RecordFile>,
     members: Arc<KnownMembers>,
+    pub(crate) repair: Repair,
+    /// Notified when a repair is due.
+    wake: tokio::sync::Notify,
     /// Held while the databases are created, opened or removed.
     databases: tokio::sync::Mutex<()>,
     /// Set when the databases were created and never opened, so the node has acknowledged nothing
@@ -49,6 +56,8 @@ impl RoleTransition {
         members: Arc<KnownMembers>,
     ) -> Self {
         Self {
+            repair: Repair::new(replica.clone(), record.clone(), members.clone()),
+            wake: tokio::sync::Notify::new(),
             replica,
             record,
             members,
@@ -72,31 +81,60 @@ impl RoleTransition {
         // Raft.
         self.databases.try_lock().is_err()
             || self.record.holds_log()
+            || self.record.flaw().is_some()
             || self.replica.raft().is_some()
     }
 
-    /// Applies the role that the member view gives this node, whenever the view changes.
+    /// Takes flawed databases out of use. [`Self::run`] replaces them.
+    pub(crate) async fn suspend(&self, flaw: Flaw) {
+        let _databases = self.databases.lock().await;
+        self.set_databases_are_new(false);
+        self.repair.begin(flaw).await;
+        self.wake.notify_one();
+    }
+
+    /// Lets [`Self::run`] see damage that a read has found.
+    pub(crate) fn wake_if_damaged(&self) {
+        if self.repair.cause().is_some() {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Applies the role that the member view gives this node, whenever the view changes or the
+    /// databases need a repair.
     pub(crate) async fn run(&self) {
         let mut views = self.replica.peers().shared_view().subscribe();
-        let (mut failure, mut is_told) = (LastingFailure::default(), false);
+        let (mut failure, mut is_told, mut attempts) = (LastingFailure::default(), false, 0);
         loop {
+            self.repair.tend_old_files();
             if let Err(error) = self.apply_role(is_told).await {
                 if failure.begins(&error) {
                     tracing::error!(%error, "the node cannot take up its role; it tries again");
                 }
                 self.replica.problem().set(Some(error.to_string()));
-                runtime::sleep(self.replica.timing().request_timeout()).await;
+                // The pause is drawn, so that two damaged voters do not leave Raft together again.
+                attempts = LONGEST_PAUSE.min(attempts + 1);
+                let step = Duration::from_millis(250 + runtime::random() % 250);
+                runtime::sleep(step * attempts).await;
                 continue;
             }
+            attempts = 0;
             // Meanwhile the role may have changed to one that needs no action.
             if failure.ends() {
                 tracing::info!("the node has taken up its role");
                 self.replica.problem().set(None);
             }
-            if views.changed().await.is_err() {
-                return;
+            loop {
+                tokio::select! {
+                    biased;
+                    changed = views.changed() => match changed {
+                        Ok(()) => break is_told = true,
+                        Err(_) => return,
+                    },
+                    () = self.wake.notified() => break,
+                    () = runtime::next_round(OLD_FILES) => self.repair.tend_old_files(),
+                }
             }
-            is_told = true;
         }
     }
 
@@ -125,14 +163,21 @@ impl RoleTransition {
     /// since its start.
     async fn apply_role(&self, is_told: bool) -> Result<(), NodeError> {
         let _databases = self.databases.lock().await;
+        self.repair.advance().await?;
         let view = self.members.view();
         let row = view.members.get(&self.replica.peers().identity().node);
         let Some(role) = row.and_then(|row| Role::from_stored(row.role)) else {
             return Ok(());
         };
         match (role.receives_log(), self.record.holds_log()) {
-            (true, false) if role == Role::Voter => {
-                Err(self.lacks_its_log("voter found to be without a log"))
+            // A node becomes a voter only after it has received the log.
+            (true, false) if role == Role::Voter && !self.repair.is_recent() => {
+                runtime::observe(|| Event::Recovered {
+                    path: "voter found to be without a log",
+                });
+                self.repair.begin(Unfit::Outdated.into()).await;
+                self.repair.advance().await?;
+                self.create_log().await
             }
             (true, false) => self.create_log().await,
             // The new databases could not be opened the first time.
@@ -145,25 +190,18 @@ impl RoleTransition {
         }
     }
 
-    /// Marks the directory as rolled back: the node had a log, and the directory is from a time
-    /// when it was a spare.
-    fn lacks_its_log(&self, path: &'static str) -> NodeError {
-        runtime::observe(|| Event::Recovered { path });
-        self.record.write_unfit(Unfit::Outdated).into()
-    }
-
     async fn create_log(&self) -> Result<(), NodeError> {
-        let view = self.members.view();
-        let (leader, index) = (view.leader.ok_or(NodeError::Unasked)?, view.index);
-        let counted_on = self.replica.rollback_check().is_counted_on(leader).await;
-        if counted_on.ok_or(NodeError::Unasked)? {
-            return Err(self.lacks_its_log("standby found to be without a log"));
-        }
+        // A fence costs every member a write, so a disk that takes none gets no fence.
+        self.record.directory().probe()?;
+        let Consent { fence, view, .. } = fencing::ask(&self.replica, false).await?;
+        let index = view.index;
+        self.members.take(view);
         tracing::info!("this node holds data from now on");
         self.remove_remains()?;
         make_stores(
             self.replica.databases(),
             self.replica.peers().identity().node,
+            Some(fence),
         )?;
         fault_point!("buggify/role.stores-made");
         self.set_databases_are_new(true);
@@ -197,6 +235,7 @@ impl RoleTransition {
         runtime::observe(|| Event::LogGivenUp);
         fault_point!("buggify/role.log-given-up");
         self.replica.close().await;
+        self.replica.problem().forget_stores();
         if row.is_some_and(|row| row.leaving) {
             self.record.directory().keep_state()?;
         }

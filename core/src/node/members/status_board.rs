@@ -250,6 +250,7 @@ impl StatusBoard {
             certificate_expires_ms: expires.millis(),
             cert_file_expires_ms: file_expires.map_or(0, WallTime::millis),
             keys: view.keys.rotation.is_some().then(|| self.key_report()),
+            repair: Some(self.role.repair.report()),
             view_index: view.index.0,
             aims: self.aims.clone(),
             problem: problems.collect::<Vec<_>>().join("; "),

@@ -110,7 +110,16 @@ impl AdminService {
             return Err(Status::invalid_argument("a token has 1 to 1000 uses"));
         }
         self.wait_for_kubernetes().await?;
-        let role = if asked.spare_only {
+        let view = self.node.newest_view();
+        let replaced = view
+            .members
+            .values()
+            .find(|row| asked.replaces && row.name == asked.name);
+        let removal = match asked.replaces {
+            true => self.node.changes.remove_lost(&asked.name).await?.text,
+            false => String::new(),
+        };
+        let role = if asked.spare_only || replaced.is_some_and(|row| row.spare_only) {
             RoleWanted::Spare
         } else {
             RoleWanted::Any
@@ -137,6 +146,7 @@ impl AdminService {
             uses: token.uses_left,
             alternatives: alternatives.collect(),
             addresses: line.addresses.iter().map(ToString::to_string).collect(),
+            removal,
             opened: opened.map(|at| at.to_string()).unwrap_or_default(),
         })
     }

@@ -7,14 +7,16 @@ use tonic::Status;
 use crate::ids::NodeId;
 use crate::join::service::{Gate, decide_relayed};
 use crate::node::handle::NodeHandle;
+use crate::node::members::fencing;
 use crate::proto::admin::{
     ClientCertificate, ClientCertificateRequest, Done, RemoveNodeRequest, StatusReply,
     StatusRequest,
 };
 use crate::proto::join::{
-    Described, Description, MemberView, ProbeRequest, ProbeResponse, RelayedSubmit, RenewReply,
-    RenewRequest, SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
+    Described, Description, FenceReply, FenceRequest, MemberView, ProbeRequest, ProbeResponse,
+    RelayedSubmit, RenewReply, RenewRequest, SignerHandOver, SignerTaken, SubmitReply, ViewTaken,
 };
+use crate::raft::rollback::incarnations::Check;
 use crate::raft::rpc::server::sender;
 use crate::runtime::{fails, fault_point};
 use crate::tls::handshake::Peer;
@@ -101,6 +103,7 @@ impl Service for MembershipService {
                     call.unary(|it| async move { Ok(sql.serve(it).await) })
                         .await
                 }
+                "/quorate.join.v1.Membership/Fence" => call.unary(|it| self.fence(from, it)).await,
                 "/quorate.join.v1.Membership/Probe" => call.unary(|it| self.probe(from, it)).await,
                 "/quorate.join.v1.Membership/HandOverSigner" => {
                     call.unary(|it| self.hand_over_signer(from, it)).await
@@ -162,12 +165,37 @@ impl MembershipService {
 
     async fn describe(&self, from: NodeId, request: Description) -> Result<Described, Status> {
         self.refuse_unless_leading()?;
+        self.node
+            .replica()
+            .peers()
+            .check_incarnation(from, request.incarnation, Check::Always)
+            .await?;
         let described = self.node.changes.describe_here(from, request);
         described.await?;
         Ok(Described {})
     }
 
+    async fn fence(&self, from: NodeId, request: FenceRequest) -> Result<FenceReply, Status> {
+        let (replica, members) = (self.node.replica(), &self.node.context.members);
+        let status = self
+            .node
+            .status
+            .latest()
+            .ok_or_else(|| Status::unavailable("this node does not lead"))?;
+        replica
+            .peers()
+            .check_incarnation(from, request.incarnation, Check::Always)
+            .await?;
+        let write = self.node.changes.change_row(from, |row| row);
+        fencing::give(replica, members, &status, (from, request), write).await
+    }
+
     async fn probe(&self, from: NodeId, request: ProbeRequest) -> Result<ProbeResponse, Status> {
+        self.node
+            .replica()
+            .peers()
+            .check_incarnation(from, request.incarnation, Check::IfNew)
+            .await?;
         let leader = &self.node.context.leader;
         Ok(leader.respond(from, &request))
     }

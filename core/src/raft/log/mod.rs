@@ -44,8 +44,10 @@ use self::segments::{PeerPosition, SegmentLog, SegmentReader};
 use self::size::FreeSpace;
 use self::writer::write_queue;
 use super::invariants::StateProgress;
-use super::rollback::divergence::OwnLog;
-use super::types::{Entry, LogId, Vote};
+use super::rollback::check::NOBODY;
+use super::rollback::divergence::{Outline, OwnLog};
+use super::rollback::fence::Fence;
+use super::types::{Entry, LogId, Vote, term_of};
 use crate::event::Event;
 use crate::ids::NodeId;
 use crate::metrics::{Counter, Histogram};
@@ -272,6 +274,36 @@ impl Log {
     #[must_use]
     pub fn peer_position(&self, node: NodeId) -> Option<PeerPosition> {
         self.memory().peer_positions.get(&node).copied()
+    }
+
+    /// The fence with which this log has begun. It is stored as the position of no node.
+    #[must_use]
+    pub fn fence(&self) -> Fence {
+        Fence(self.peer_position(NOBODY).unwrap_or_default().last)
+    }
+
+    /// The outline of the newest terms up to the entry `last`, by a bisection for each term.
+    ///
+    /// # Errors
+    /// When an entry cannot be read, or is purged meanwhile.
+    pub(super) async fn outline(&self, last: LogId) -> io::Result<Outline> {
+        const MOST_TERMS: usize = 32;
+        let (purged, mut base, mut term_ends) = (self.purged(), Some(last), Vec::new());
+        while let Some(end) = base.filter(|_| base > purged && term_ends.len() < MOST_TERMS) {
+            term_ends.push(end);
+            base = purged;
+            let mut unknown = purged.map_or(0, |id| id.index + 1)..end.index;
+            while !unknown.is_empty() {
+                let middle = unknown.start.midpoint(unknown.end);
+                match self.read(middle..middle + 1, 1).await?.first() {
+                    Some(entry) if term_of(&entry.log_id) == term_of(&end) => unknown.end = middle,
+                    Some(entry) => (base, unknown.start) = (Some(entry.log_id), middle + 1),
+                    None if middle == 0 => unknown.start = 1,
+                    None => return Err(io::Error::other("the log was purged meanwhile")),
+                }
+            }
+        }
+        Ok(Outline { term_ends, base })
     }
 
     /// Remembers that `node` acknowledged `position`. The next write takes it to the disk.

@@ -163,7 +163,15 @@ impl Replica {
         }
     }
 
-    /// Ends Raft for good and closes the readers too: this node becomes a spare.
+    /// Forgets how far this process has served clients, in a history that the cluster has lost.
+    /// Reads would otherwise wait for indexes that the cluster has not reached.
+    pub fn forget_history(&self) {
+        self.reached.store(0, Ordering::SeqCst);
+        self.reached_revision.store(1, Ordering::SeqCst);
+        self.peers.forget_passed_on();
+    }
+
+    /// Ends Raft and closes the readers too: this node becomes a spare, or is mended.
     pub async fn close(&self) {
         self.stop().await;
         self.release().await;

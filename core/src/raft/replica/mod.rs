@@ -25,7 +25,7 @@ use super::proposer::{Pause, ProposeError, Proposer};
 use super::read_index::ReadIndex;
 use super::reconfigure::Reconfigure;
 use super::rollback::check::RollbackCheck;
-use super::rollback::divergence::OwnLog;
+use super::rollback::divergence::{Outline, OwnLog};
 use super::rpc::peers::Peers;
 use super::stores::StartError;
 use super::timing::config::Timing;
@@ -247,6 +247,17 @@ impl Replica {
         self.instance
             .with(|instance| instance.log.committed())
             .flatten()
+    }
+
+    /// The outline of the log up to the entry `last`.
+    ///
+    /// # Errors
+    /// When Raft does not run, or the log cannot be read.
+    pub async fn outline(&self, last: LogId) -> io::Result<Outline> {
+        let log = self.instance.with(|instance| instance.log.clone());
+        log.ok_or_else(|| io::Error::other("raft does not run"))?
+            .outline(last)
+            .await
     }
 
     /// What a leader's messages are compared with, while Raft runs.

@@ -40,6 +40,7 @@ use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use tonic::Request;
 
+use super::fence::Fence;
 use super::findings::{Findings, PeerReport, Verdict};
 use crate::event::Event;
 use crate::ids::{LogIndex, NodeId};
@@ -50,7 +51,7 @@ use crate::raft::instance::CurrentInstance;
 use crate::raft::log::segments::PeerPosition;
 use crate::raft::rpc::peers::Peers;
 use crate::raft::stores::StartError;
-use crate::raft::timing::config::{LONGEST_ROUND_TRIP, Timing};
+use crate::raft::timing::config::Timing;
 use crate::raft::timing::pace::micros;
 use crate::raft::types::{LogId, Vote, term_of};
 use crate::runtime::{self, Instant, watch};
@@ -74,6 +75,8 @@ pub struct RollbackCheck {
     /// The reports that peers sent with their own requests to this node.
     told: watch::Sender<BTreeMap<NodeId, PeerReport>>,
     findings: Mutex<Findings>,
+    /// The positions of peers in a log that waits for its repair.
+    witnessed: Mutex<BTreeMap<NodeId, PeerPosition>>,
     /// The node stands for no election before its log reaches this index.
     elects_from: AtomicU64,
 }
@@ -85,6 +88,7 @@ impl RollbackCheck {
             peers,
             told: watch::channel(BTreeMap::new()).0,
             findings: Mutex::default(),
+            witnessed: Mutex::default(),
             elects_from: AtomicU64::new(0),
         }
     }
@@ -100,6 +104,7 @@ impl RollbackCheck {
             false
         });
         *self.findings.lock() = Findings::default();
+        self.witness(&[]);
     }
 
     /// Whether the check has passed, so that this node may vote.
@@ -119,7 +124,8 @@ impl RollbackCheck {
     /// majority has responded. Without a majority no leader could be elected anyway.
     ///
     /// # Errors
-    /// [`StartError::Forgotten`] when a peer remembers more than this node holds.
+    /// [`StartError::Forgotten`] when a peer remembers more than this node holds, and
+    /// [`StartError::SecondCopy`] when a voter refuses this node.
     pub async fn run(&self, deadline: Instant) -> Result<(), StartError> {
         let me = self.peers.identity().node;
         while !self.passed() {
@@ -130,6 +136,11 @@ impl RollbackCheck {
             let others = self.peers.others();
             let asked = join_all(others.iter().map(|node| self.report_from(*node))).await;
             let asked: BTreeMap<_, _> = asked.into_iter().flatten().collect();
+            if let Some(voter) = self.peers.incarnations().take_refusal() {
+                return Err(StartError::SecondCopy {
+                    voter: self.peers.name(voter),
+                });
+            }
             let of_this_node = |(node, said): (&NodeId, &PeerReport)| (*node, said.of_this_node);
             let mut remembered: BTreeMap<_, _> = asked.iter().map(of_this_node).collect();
             remembered.insert(me, held);
@@ -221,10 +232,6 @@ impl RollbackCheck {
 
     async fn ask(&self, node: NodeId) -> Option<peer::RecallResponse> {
         let limit = self.peers.pace().timing_to(node).election().1;
-        self.ask_within(node, limit).await
-    }
-
-    async fn ask_within(&self, node: NodeId, limit: Duration) -> Option<peer::RecallResponse> {
         let memory = self.remembered(node).zip(self.own());
         let memory = memory.map(|(position, own)| peer::Memory {
             term: position.term,
@@ -233,27 +240,30 @@ impl RollbackCheck {
             own_last: Some(convert::last_of(own)),
         });
         let mut request = Request::new(peer::RecallRequest {
-            route: Some(self.peers.identity().route(node)),
+            route: Some(self.peers.route(node)),
             memory,
         });
         request.set_timeout(limit);
         let mut client = self.peers.client(node);
         let response = runtime::timeout(limit, client.recall(request)).await;
-        Some(response.ok()?.ok()?.into_inner())
+        let response = response
+            .ok()?
+            .inspect_err(|error| self.peers.note_refusal(node, error));
+        Some(response.ok()?.into_inner())
     }
 
     /// The position that this node remembers of `node`, if it keeps a log itself.
-    fn remembered(&self, node: NodeId) -> Option<PeerPosition> {
+    pub(crate) fn remembered(&self, node: NodeId) -> Option<PeerPosition> {
         self.instance
             .with(|instance| instance.log.peer_position(node).unwrap_or_default())
     }
 
-    /// The vote and the log of this node, as far as they are on the disk.
+    /// The vote and the log of this node, as far as they are on the disk or behind its fence.
     fn own(&self) -> Option<PeerPosition> {
         self.instance.with(|instance| {
             // The log is read first, so that the vote is never of an earlier term than the log.
             let last = instance.log.durable().or(instance.log.last());
-            held(instance.log.vote(), last)
+            instance.log.fence().raise(held(instance.log.vote(), last))
         })
     }
 
@@ -298,7 +308,9 @@ impl RollbackCheck {
         node: NodeId,
         memory: Option<&peer::Memory>,
     ) -> Option<peer::RecallResponse> {
-        let (position, own) = self.remembered(node).zip(self.own())?;
+        let Some((position, own)) = self.remembered(node).zip(self.own()) else {
+            return self.testify(node, memory?);
+        };
         // A position with invalid numbers is ignored.
         let told = memory.and_then(|memory| {
             let of_this_node = convert::position_in(memory.term, memory.last).ok()?;
@@ -321,8 +333,7 @@ impl RollbackCheck {
         let silence = self.timing().stretch(self.peers.pace().now() - heard);
         let leader = metrics.current_leader;
         let leader = leader.filter(|_| silence < self.timeout() * LEADER_MISSED);
-        // A leader relies on every entry that was acknowledged to it, and never checks earlier
-        // entries again.
+        // A node of version 0.1 needs these two before it begins a log.
         let replication = metrics.replication;
         let leads = replication.is_some();
         let acknowledged = replication.and_then(|all| all.get(&node).copied().flatten());
@@ -338,11 +349,28 @@ impl RollbackCheck {
         })
     }
 
-    /// Whether this node has acknowledged entries to `leader` in its current term. None when
-    /// `leader` does not respond or no longer leads.
-    pub async fn is_counted_on(&self, leader: NodeId) -> Option<bool> {
-        let limit = self.timing().election().1.max(LONGEST_ROUND_TRIP);
-        counted_on(&self.ask_within(leader, limit).await?)
+    /// Keeps the `positions` of peers from a log that this node cannot use. A peer that holds less
+    /// still learns of them.
+    pub fn witness(&self, positions: &[(NodeId, PeerPosition)]) {
+        *self.witnessed.lock() = positions.iter().copied().collect();
+    }
+
+    /// The response of a node without a usable log. It responds only with proof of a rollback,
+    /// because any response counts towards the peer's majority.
+    fn testify(&self, node: NodeId, memory: &peer::Memory) -> Option<peer::RecallResponse> {
+        let position = *self.witnessed.lock().get(&node)?;
+        let held = convert::position_in(memory.own_term, memory.own_last).ok()?;
+        (held < position).then(|| peer::RecallResponse {
+            term: position.term,
+            last: Some(convert::last_of(position)),
+            ..peer::RecallResponse::default()
+        })
+    }
+
+    /// The fence with which this node's log has begun, while Raft runs.
+    #[must_use]
+    pub fn fence(&self) -> Option<Fence> {
+        self.instance.with(|instance| instance.log.fence())
     }
 
     /// Remembers the position that `node` has on its disk.
@@ -366,16 +394,12 @@ impl RollbackCheck {
     /// Lets this node stand for election, if it may vote and its log reaches far enough.
     pub fn allow_elections(&self) {
         let from = self.elects_from.load(Ordering::SeqCst);
-        let reaches = |own: &PeerPosition| {
-            let (_, index) = own.last;
-            index >= from
-                && self
-                    .findings
-                    .lock()
-                    .restriction
-                    .allows(runtime::now(), own.last)
-        };
-        if self.own().as_ref().is_some_and(reaches)
+        let last = self
+            .instance
+            .with(|it| it.log.durable().or(it.log.last()))
+            .flatten();
+        if last.map_or(0, |last| last.index) >= from
+            && self.allows_candidate(last.as_ref())
             && let Some(raft) = self.instance.checked_raft()
         {
             raft.runtime_config().elect(true);
@@ -386,10 +410,12 @@ impl RollbackCheck {
     /// forgotten.
     pub(crate) fn allows_candidate(&self, last: Option<&LogId>) -> bool {
         let last = last.map_or((0, 0), |last| (term_of(last), last.index));
-        self.findings
-            .lock()
-            .restriction
-            .allows(runtime::now(), last)
+        self.fence().is_some_and(|fence| fence.allows(last))
+            && self
+                .findings
+                .lock()
+                .restriction
+                .allows(runtime::now(), last)
     }
 
     /// Probes the voter with the longest log while this node waits for its election. A response
@@ -427,12 +453,6 @@ impl RollbackCheck {
     }
 }
 
-/// Whether the leader that gave this response counts on the node that has asked. None if it was not
-/// the leader.
-fn counted_on(response: &peer::RecallResponse) -> Option<bool> {
-    response.leads.then_some(response.acknowledged.is_some())
-}
-
 /// The position of a node that holds `vote` and a log up to `last`. The node has forgotten
 /// something if a peer remembers a higher one.
 fn held(vote: Option<Vote>, last: Option<LogId>) -> PeerPosition {
@@ -446,21 +466,6 @@ fn held(vote: Option<Vote>, last: Option<LogId>) -> PeerPosition {
 mod tests {
     use super::*;
     use crate::raft::types::log_id;
-
-    #[test]
-    fn only_the_leader_says_who_is_counted_on() {
-        let response = |leads, acknowledged| {
-            counted_on(&peer::RecallResponse {
-                leads,
-                acknowledged,
-                ..peer::RecallResponse::default()
-            })
-        };
-        let some = Some(convert::log_id_out(&log_id(1, 1)));
-        assert_eq!(response(true, some), Some(true));
-        assert_eq!(response(true, None), Some(false));
-        assert_eq!(response(false, None), None);
-    }
 
     #[test]
     fn a_node_has_forgotten_something_if_it_is_behind_what_it_acknowledged() {

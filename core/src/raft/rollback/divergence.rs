@@ -51,6 +51,27 @@ impl OwnLog {
     }
 }
 
+/// Which entries a log has, in a few ids.
+#[derive(Clone, Debug, Default)]
+pub struct Outline {
+    /// The last entry of each term behind `base`.
+    pub term_ends: Vec<LogId>,
+    /// The entry before which the terms are not known.
+    pub base: Option<LogId>,
+}
+
+impl Outline {
+    /// Whether the log certainly lacks this entry.
+    #[must_use]
+    pub fn lacks(&self, entry: LogId) -> bool {
+        let reaches = |end: &LogId| term_of(end) == term_of(&entry) && end.index >= entry.index;
+        match self.base {
+            Some(base) if entry.index <= base.index => !fit_one_log(entry, base),
+            _ => !self.term_ends.iter().any(reaches),
+        }
+    }
+}
+
 /// Whether one log can hold both entries.
 fn fit_one_log(one: LogId, other: LogId) -> bool {
     one.index.cmp(&other.index) == one.cmp(&other)

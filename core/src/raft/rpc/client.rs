@@ -115,6 +115,7 @@ fn failed(status: &Status) -> RPCError<Types> {
     match status.code() {
         tonic::Code::DeadlineExceeded
         | tonic::Code::Unavailable
+        | tonic::Code::AlreadyExists
         | tonic::Code::FailedPrecondition => RPCError::Unreachable(Unreachable::new(status)),
         _ => RPCError::Network(NetworkError::new(status)),
     }
@@ -137,12 +138,15 @@ impl Sender {
     }
 
     fn append_message(&self, append: &AppendEntriesRequest<Types>) -> peer::AppendRequest {
+        let position = self.log.peer_position(self.target);
+        let position = position.filter(|position| position.term == append.vote.leader_id.term);
         peer::AppendRequest {
-            route: Some(self.peers.identity().route(self.target)),
+            route: Some(self.peers.route(self.target)),
             vote: Some(convert::vote_out(&append.vote)),
             previous: append.prev_log_id.as_ref().map(convert::log_id_out),
             entries: append.entries.iter().map(convert::entry_out).collect(),
             committed: append.leader_commit.as_ref().map(convert::log_id_out),
+            acknowledged: position.map(convert::last_of),
             durable: self.log.durable().as_ref().map(convert::log_id_out),
             heartbeat_micros: self.peers.pace().micros_for(self.target),
         }
@@ -172,7 +176,7 @@ impl Sender {
 
     fn vote_message(&self, request: &VoteRequest<Types>) -> peer::VoteRequest {
         peer::VoteRequest {
-            route: Some(self.peers.identity().route(self.target)),
+            route: Some(self.peers.route(self.target)),
             vote: Some(convert::vote_out(&request.vote)),
             last: request.last_log_id.as_ref().map(convert::log_id_out),
             leadership_transfer: request.leadership_transfer,
@@ -201,7 +205,7 @@ impl Sender {
     fn snapshot_head(&self, vote: &Vote, applied: &Applied) -> peer::SnapshotHead {
         let (membership_id, membership) = applied.membership.clone().unzip();
         peer::SnapshotHead {
-            route: Some(self.peers.identity().route(self.target)),
+            route: Some(self.peers.route(self.target)),
             vote: Some(convert::vote_out(vote)),
             last: applied.log_id,
             membership_id,
@@ -408,7 +412,7 @@ impl RaftNetworkV2<Types> for Sender {
         self.peers.pace().follow(heartbeat_micros);
         let message = peer::TransferRequest {
             heartbeat_micros,
-            route: Some(self.peers.identity().route(self.target)),
+            route: Some(self.peers.route(self.target)),
             from_leader: Some(convert::vote_out(transfer.from_leader())),
             to: transfer.to_node_id().0,
             last: transfer.last_log_id().map(convert::log_id_out),

@@ -14,7 +14,8 @@ use crate::membership::{MemberView, SharedView};
 use crate::metrics::{Histogram, ROUND_TRIP_SECONDS};
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::peer::peer_client::PeerClient;
-use crate::proto::peer::{ReportRequest, ReportResponse};
+use crate::proto::peer::{ReportRequest, ReportResponse, Route};
+use crate::raft::rollback::incarnations::Incarnations;
 use crate::raft::runtime::RaftInstant;
 use crate::raft::timing::config::{LONGEST_ROUND_TRIP, Timing};
 use crate::raft::timing::pace::Pace;
@@ -28,6 +29,7 @@ pub type Client = PeerClient<Channel>;
 /// The nodes that this node talks to. It owns the member view, which lists them.
 pub struct Peers {
     identity: Identity,
+    incarnations: Incarnations,
     view: SharedView,
     options: ChannelOptions,
     tls: NodeTls,
@@ -84,6 +86,7 @@ impl Peers {
         let timeout = timing.election().1;
         Self {
             identity,
+            incarnations: Incarnations::draw(),
             view,
             options: ChannelOptions {
                 connect_timeout: timeout,
@@ -108,6 +111,21 @@ impl Peers {
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity
+    }
+
+    /// The routing header of a message to `to`, with this node's incarnation.
+    #[must_use]
+    pub fn route(&self, to: NodeId) -> Route {
+        Route {
+            incarnation: self.incarnations.own(),
+            ..self.identity.route(to)
+        }
+    }
+
+    /// The incarnations of this node and of its peers.
+    #[must_use]
+    pub fn incarnations(&self) -> &Incarnations {
+        &self.incarnations
     }
 
     /// The timing that follows the links to the peers.
@@ -147,6 +165,7 @@ impl Peers {
         self.round_trips
             .lock()
             .retain(|node, _| members.contains_key(node));
+        self.incarnations.retain(|node| members.contains_key(node));
         self.pace.links().retain(|node| members.contains_key(&node));
         self.view.address_book().retain(|node| {
             let rows = members.get(&node).zip(before.members.get(&node));
@@ -259,6 +278,11 @@ impl Peers {
     /// Notes that a client is about to get a peer's response, which shows the log up to `index`.
     pub fn pass_on(&self, index: u64) {
         self.passed_on.fetch_max(index, Ordering::SeqCst);
+    }
+
+    /// Forgets that index, which belongs to a history that the cluster has lost.
+    pub(in crate::raft) fn forget_passed_on(&self) {
+        self.passed_on.store(0, Ordering::SeqCst);
     }
 
     /// The highest index that [`Self::pass_on`] was given.

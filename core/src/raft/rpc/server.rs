@@ -26,6 +26,7 @@ use crate::raft::log::segments::PeerPosition;
 use crate::raft::proposer::{ProposeError, Proposer};
 use crate::raft::read_index::{ReadError, ReadIndex};
 use crate::raft::replica::Replica;
+use crate::raft::rollback::incarnations::Check;
 use crate::raft::stores::StartError;
 use crate::raft::timing::pace::micros;
 use crate::raft::types::{LogId, NodeRaft, Snapshot, SnapshotMeta, Types, Vote};
@@ -69,6 +70,8 @@ impl PeerService {
         let own = self.replica.vote();
         let mut append = append_in(leader, &message, own.as_ref()).map_err(malformed)?;
         let term = append.vote.leader_id.term;
+        self.check_leader(leader, term, message.route).await?;
+        let (previous, acknowledged) = (message.previous, message.acknowledged);
         let raft = self.checked_raft()?;
         self.check_agrees(&append.vote, named_ids(&message))?;
         drop(message);
@@ -90,6 +93,16 @@ impl PeerService {
             let refused = Status::failed_precondition(error.to_string());
             self.replica.problem().note_fatal(error.into());
             return Err(refused);
+        }
+        if let (AppendEntriesResponse::Conflict, Some(missing), Some(acknowledged)) =
+            (&response, previous, acknowledged)
+        {
+            let last = (acknowledged.term, acknowledged.index);
+            self.check_kept(
+                leader,
+                (missing.term, missing.index),
+                PeerPosition { term, last },
+            )?;
         }
         // The leader counts its own disk towards the quorum, but sends no acknowledgement for it.
         // So each follower remembers the last log id that the leader reports as durable, for the
@@ -119,7 +132,8 @@ impl PeerService {
         })
     }
 
-    /// Checks the ids that a leader has named against this node's log. A divergence stops the node.
+    /// Checks the ids that a leader has named against this node's log. A divergence ends its part
+    /// in Raft.
     fn check_agrees(&self, vote: &Vote, named: impl Iterator<Item = LogId>) -> Result<(), Status> {
         let own = self.replica.own_log();
         let Some(divergence) = own.and_then(|own| own.divergence(vote, named)) else {
@@ -130,6 +144,50 @@ impl PeerService {
         let refusal = Status::failed_precondition(error.to_string());
         self.replica.problem().note_fatal(error);
         Err(refusal)
+    }
+
+    /// Checks that a `missing` entry is none that this node has acknowledged. A machine that
+    /// resumes from an image of its memory has forgotten entries, and has run no rollback check.
+    fn check_kept(
+        &self,
+        leader: NodeId,
+        missing: (u64, u64),
+        remembered: PeerPosition,
+    ) -> Result<(), Status> {
+        let fence = self
+            .replica
+            .rollback_check()
+            .fence()
+            .ok_or_else(not_running)?;
+        if !fence.has_forgotten(missing, remembered.last) {
+            return Ok(());
+        }
+        let peer = self.replica.peers().name(leader);
+        self.replica
+            .problem()
+            .note_fatal(StartError::Forgotten { peer, remembered });
+        Err(not_running())
+    }
+
+    /// Checks the incarnation of the leader of `term`. A quorum has admitted the winner of a new
+    /// term, so this node does too. Otherwise two copies of one member could lead for ever.
+    async fn check_leader(
+        &self,
+        leader: NodeId,
+        term: u64,
+        route: Option<peer::Route>,
+    ) -> Result<(), Status> {
+        let (peers, caller) = (self.replica.peers(), route.unwrap_or_default().incarnation);
+        if self
+            .replica
+            .vote()
+            .is_none_or(|own| (own.leader_id.term, own.committed) < (term, true))
+        {
+            peers.incarnations().admit(leader, caller);
+        }
+        peers
+            .check_incarnation(leader, caller, Check::IfChanged)
+            .await
     }
 
     fn proposer(&self) -> Result<Proposer, Status> {
@@ -148,12 +206,17 @@ impl PeerService {
     }
 
     /// Raft, and the vote that a candidate asks it for.
-    fn ballot(
+    async fn ballot(
         &self,
         sender: NodeId,
         request: peer::VoteRequest,
     ) -> Result<(NodeRaft, VoteRequest<Types>), Status> {
         let (candidate, message) = self.accept(sender, request)?;
+        let caller = message.route.unwrap_or_default().incarnation;
+        self.replica
+            .peers()
+            .check_incarnation(candidate, caller, Check::IfChanged)
+            .await?;
         let own = self.replica.vote();
         let vote = vote_in(candidate, &message, own.as_ref()).map_err(malformed)?;
         let raft = self.checked_raft()?;
@@ -182,9 +245,8 @@ impl PeerService {
 
     /// Raft, once the rollback check has passed.
     ///
-    /// Until then this node accepts nothing from a leader either. If this node had lost
-    /// acknowledged entries, the leader would see its log go back. openraft's leader then panics in
-    /// a debug build and retries for ever in a release build.
+    /// Until then this node accepts nothing from a leader either: it may have forgotten a later
+    /// term.
     fn checked_raft(&self) -> Result<NodeRaft, Status> {
         if self.replica.problem().is_fatal() {
             return Err(not_running());
@@ -221,6 +283,7 @@ routed!(
     VoteRequest,
     TransferRequest,
     RecallRequest,
+    IdentifyRequest,
     ProposeRequest,
     ReadIndexRequest,
     ReportRequest
@@ -282,6 +345,9 @@ impl Service for PeerService {
                     call.unary(|it| self.read_index(sender, it)).await
                 }
                 "/quorate.peer.v1.Peer/Report" => call.unary(|it| self.report(sender, it)).await,
+                "/quorate.peer.v1.Peer/Identify" => {
+                    call.unary(|it| self.identify(sender, it)).await
+                }
                 _ => Err(unknown_method(path)),
             }
         })
@@ -327,7 +393,7 @@ impl PeerService {
         sender: NodeId,
         request: peer::VoteRequest,
     ) -> Result<peer::VoteResponse, Status> {
-        let (raft, vote) = self.ballot(sender, request)?;
+        let (raft, vote) = self.ballot(sender, request).await?;
         let response = raft.vote(vote).await.map_err(stopped)?;
         Ok(vote_out(&response))
     }
@@ -337,7 +403,7 @@ impl PeerService {
         sender: NodeId,
         request: peer::VoteRequest,
     ) -> Result<peer::VoteResponse, Status> {
-        let (raft, vote) = self.ballot(sender, request)?;
+        let (raft, vote) = self.ballot(sender, request).await?;
         let response = raft.pre_vote(vote).await.map_err(stopped)?;
         Ok(vote_out(&response))
     }
@@ -444,9 +510,25 @@ impl PeerService {
         request: peer::RecallRequest,
     ) -> Result<peer::RecallResponse, Status> {
         let (from, message) = self.accept(sender, request)?;
+        // A node that starts sends its memory. One that measures its links sends none.
+        let when = message.memory.map_or(Check::IfChanged, |_| Check::IfNew);
+        let caller = message.route.unwrap_or_default().incarnation;
+        self.replica
+            .peers()
+            .check_incarnation(from, caller, when)
+            .await?;
         let check = self.replica.rollback_check();
         let response = check.respond(from, message.memory.as_ref());
         response.ok_or_else(not_running)
+    }
+
+    async fn identify(
+        &self,
+        sender: NodeId,
+        request: peer::IdentifyRequest,
+    ) -> Result<peer::IdentifyResponse, Status> {
+        let (from, message) = self.accept(sender, request)?;
+        Ok(self.replica.peers().incarnations().respond(from, &message))
     }
 
     async fn propose(

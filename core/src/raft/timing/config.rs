@@ -173,7 +173,9 @@ impl Timing {
             // A restarted leader would go on without an election, on a state that may have been
             // rolled back.
             enable_leader_restore: Some(false),
-            allow_log_reversion: Some(false),
+            // A mended follower has an empty log. One that has forgotten entries without a fence
+            // finds that out itself, and reports no conflict (`rpc/server.rs`).
+            allow_log_reversion: Some(true),
             // The default backoff grows to a second, and successful heartbeats do not reset it. A
             // quorum that has returned would commit nothing for that long.
             backoff: "200ms ...200ms".to_owned(),
@@ -221,7 +223,7 @@ mod tests {
                 config.enable_leader_restore,
                 config.allow_log_reversion
             ),
-            (Some(true), Some(false), Some(false)),
+            (Some(true), Some(false), Some(true)),
             "each of these is a hazard the other way round"
         );
         assert_eq!(

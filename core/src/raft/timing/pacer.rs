@@ -95,12 +95,15 @@ async fn probe(peers: Arc<Peers>, node: NodeId) {
         return;
     }
     let request = RecallRequest {
-        route: Some(peers.identity().route(node)),
+        route: Some(peers.route(node)),
         memory: None,
     };
     let (mut client, began) = (peers.client(node), runtime::now());
     let response = client.recall(with_timeout(request, LONGEST_ROUND_TRIP));
-    if let Ok(response) = response.await {
+    if let Ok(response) = response
+        .await
+        .inspect_err(|error| peers.note_refusal(node, error))
+    {
         let sync = response.get_ref().sync_micros;
         peers.pace().note(node, began, 0, sync);
     }

@@ -167,6 +167,16 @@ pub enum ReadError {
 }
 
 impl StateError {
+    /// The file and its damage without any advice, if the file is damaged or missing.
+    #[must_use]
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Damaged(detail) => Some(format!("state.db is damaged ({detail})")),
+            Self::Database(error) => error.damage(),
+            _ => None,
+        }
+    }
+
     /// Whether the disk returned something other than what was written.
     #[must_use]
     pub fn is_damage(&self) -> bool {

@@ -148,7 +148,7 @@ impl Directory {
     pub fn inspect(&self, beginning: Beginning) -> Result<Option<NodeRecord>, DirectoryError> {
         match self.look(beginning)? {
             Some(NodeRecord {
-                unfit: Some(reason),
+                unfit: Some(reason @ Unfit::SecondCopy),
                 name,
                 ..
             }) => Err(self.unfit(name, reason)),
@@ -165,7 +165,7 @@ impl Directory {
         }
     }
 
-    /// Like [`Directory::inspect`], but accepts unfit data: a recovery compares them with those
+    /// Like [`Directory::inspect`], but accepts a second copy: a recovery compares its data with those
     /// of other nodes by itself.
     ///
     /// # Errors
@@ -207,7 +207,7 @@ impl Directory {
         }
     }
 
-    /// Reads who owns the directory, and checks that the log is there if the node has one.
+    /// Reads who owns the directory.
     fn record(&self) -> Result<NodeRecord, DirectoryError> {
         let Some(content) = self.read(IDENTITY)? else {
             return Err(self.without_identity()?);
@@ -222,13 +222,21 @@ impl Directory {
             }
             Err(RecordError::Damaged(detail)) => return Err(self.damaged_identity(detail)?),
         };
-        if record.holds_log && !self.has(LOG_HEAD)? {
+        Ok(record)
+    }
+
+    /// Checks that the log is there.
+    ///
+    /// # Errors
+    /// [`DirectoryError::LogMissing`] if it is not.
+    pub fn require_log(&self) -> Result<(), DirectoryError> {
+        if !self.has(LOG_HEAD)? {
             return Err(DirectoryError::LogMissing {
                 directory: self.shown(),
                 file: LOG_HEAD,
             });
         }
-        Ok(record)
+        Ok(())
     }
 
     /// The error for a directory without `identity.json`.
@@ -390,7 +398,7 @@ impl Directory {
     }
 
     /// The names of the files of log and state.
-    fn stores(&self) -> Result<Vec<String>, DirectoryError> {
+    pub(super) fn stores(&self) -> Result<Vec<String>, DirectoryError> {
         let mut files = self.list()?;
         files.retain(|name| is_store(name));
         Ok(files)

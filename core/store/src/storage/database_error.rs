@@ -111,6 +111,17 @@ pub enum DatabaseError {
 }
 
 impl DatabaseError {
+    /// The file and its damage without any advice, if the file is damaged or missing.
+    #[must_use]
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Missing { file } => Some(format!("{file} is missing or empty")),
+            Self::Foreign { file, .. } => Some(format!("{file} has a damaged header")),
+            Self::Corrupt { file, detail } => Some(format!("{file} is damaged ({detail})")),
+            _ => None,
+        }
+    }
+
     /// Classifies an error of SQLite by what the caller has to do.
     #[must_use]
     pub fn new(file: &str, source: rusqlite::Error) -> Self {

@@ -33,6 +33,8 @@ pub const PROBE: &str = "probe";
 pub const STAGING: &str = "staging.";
 /// Prefix of the subdirectories in which recoveries keep the old content.
 pub const BEFORE_RECOVERY: &str = "before-recovery-";
+/// Prefix of the subdirectories in which repairs keep the old log and state.
+pub const BEFORE_REPAIR: &str = "before-repair-";
 /// The directory of the admin socket.
 pub const ADMIN: &str = "admin";
 /// Prefix of the files that a node keeps after it has left its cluster.
@@ -79,7 +81,7 @@ pub fn is_store(name: &str) -> bool {
 /// replacement create files beside the named ones.
 #[must_use]
 pub fn is_ours(name: &str) -> bool {
-    const OURS: [&str; 15] = [
+    const OURS: &[&str] = &[
         IDENTITY,
         NODE_KEY,
         NODE_CERTIFICATE,
@@ -93,6 +95,7 @@ pub fn is_ours(name: &str) -> bool {
         PROBE,
         STAGING,
         BEFORE_RECOVERY,
+        BEFORE_REPAIR,
         ADMIN,
         LEFT_PREFIX,
     ];

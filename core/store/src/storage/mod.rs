@@ -12,6 +12,7 @@
 //! | `file_names.rs` | the name of every file in the data directory |
 //! | `data_dir.rs` | the data directory: who owns it, and whether a node may start on it |
 //! | `staging.rs` | how a data directory gets new content: all of it or none |
+//! | `repairs.rs` | the files that repairs have set aside, and their bounds |
 //! | `node_record.rs` | the content of `identity.json` |
 //! | `directory_error.rs` | why a node does not start on a directory |
 //! | `disk_space.rs` | whether the disk has room for writes |
@@ -35,7 +36,8 @@
 //!   them with `identity.json` ([`staging`]).
 //! * **A spare becomes a standby:** log and state are created, then `holds_log` is set. A voter or
 //!   standby that becomes a spare clears `holds_log` and then deletes them. A log that is missing
-//!   although `holds_log` is set was therefore lost by accident, and the node does not start.
+//!   although `holds_log` is set was therefore lost by accident, and needs a repair.
+//! * **A repair** marks the data as unfit, moves them ([`repairs`]), and clears mark and `holds_log`.
 //! * **Leaving the cluster:** `identity.json` is renamed to `left.identity.json`, the state is
 //!   renamed likewise and stays as a copy, and the log is deleted.
 
@@ -49,6 +51,7 @@ pub mod file_names;
 pub mod free_pages;
 mod node_record;
 mod page_checksums;
+pub mod repairs;
 pub mod sqlite;
 pub mod staging;
 mod vfs;

@@ -16,30 +16,27 @@ pub struct NodeRecord {
     /// again from the beginning holds old configurations, and in one of them the node may have been
     /// the only voter.
     pub elects_from: LogIndex,
-    /// Why the node must not run on these data. This stays set until another node owns the
-    /// directory.
+    /// Why the node must not run on these data.
     pub unfit: Option<Unfit>,
 }
 
-/// Why a node's data do not fit its cluster any more. The text says what an operator can do.
+/// Why a node's data do not fit its cluster any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// The data are older than what other nodes count on.
-    #[error(
-        "the disk was put back to an older state. Keep the directory. If `quorate status` on \
-         another node shows a leader, remove this node there, move this directory aside and join \
-         anew. If no node has newer data, run `quorate recover` on the one with the newest"
-    )]
+    /// The data are older than what other nodes count on. A repair ends this.
+    #[error("the disk was put back to an older state, or has lost data")]
     Outdated,
-    /// The node has committed entries that the cluster has lost.
-    #[error(
-        "the cluster has lost writes that this node holds, and has gone on without them. Keep the \
-         directory: it may be their only copy. If `quorate status` on another node shows a leader, \
-         run `quorate remove-node --force` for this node there, move this directory aside and join \
-         anew. Otherwise stop all nodes, copy each directory, and run `quorate recover`. It keeps \
-         the data of the latest term, and drops the writes that only the other side has"
-    )]
+    /// The node has committed entries that the cluster has lost. A repair ends this.
+    #[error("the cluster has lost writes that this node holds, and has gone on without them")]
     Diverged,
+    /// The same member runs on another directory. Only a new owner ends this.
+    #[error(
+        "this directory is a second copy of a member that runs elsewhere. To add this machine, \
+         move the directory aside, and join under another --name. If the other copy is gone for \
+         good, move the directory aside, and run `quorate add-node --replace` with this node's \
+         name on another member"
+    )]
+    SecondCopy,
 }
 
 /// `identity.json` as it is stored. Ids are strings, because JSON numbers lose the last digits of
@@ -57,6 +54,8 @@ struct IdentityFile {
     /// Absent unless it is set, so that the checksums of older files hold.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     diverged: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    second_copy: bool,
     /// Covers the other fields.
     checksum: u32,
 }
@@ -127,6 +126,7 @@ impl NodeRecord {
             holds_log: file.holds_log,
             elects_from: LogIndex(file.elects_from),
             unfit: match (file.diverged, file.outdated) {
+                _ if file.second_copy => Some(Unfit::SecondCopy),
                 (true, _) => Some(Unfit::Diverged),
                 (false, outdated) => outdated.then_some(Unfit::Outdated),
             },
@@ -145,6 +145,7 @@ impl NodeRecord {
             elects_from: self.elects_from.0,
             outdated: self.unfit == Some(Unfit::Outdated),
             diverged: self.unfit == Some(Unfit::Diverged),
+            second_copy: self.unfit == Some(Unfit::SecondCopy),
             checksum: 0,
         };
         file.checksum = file.expected_checksum();

@@ -583,6 +583,7 @@ fn route() -> Option<Route> {
         epoch: 2,
         from: u64::MAX,
         to: 1,
+        incarnation: 0,
     })
 }
 
@@ -597,6 +598,7 @@ fn elections_and_log(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
     };
     let vote = Some(higher);
     let append = AppendRequest {
+        acknowledged: None,
         route,
         vote,
         previous: Some(LogId {

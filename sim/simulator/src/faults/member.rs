@@ -21,6 +21,8 @@ pub enum MemberChange {
     Lead(HostId),
     /// A member is stopped in order and started again at another address.
     Move(HostId),
+    /// A copy of a member's disk is started on another machine.
+    Clone(HostId),
     /// Two machines join at once, with one token that admits only one of them.
     JoinTwice,
     /// The cluster's certificate authorities are replaced.

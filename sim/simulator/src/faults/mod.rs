@@ -127,6 +127,8 @@ pub enum Kind {
     Liar,
     /// A node is started again at another address.
     Move,
+    /// A copy of a running node's disk is started on another machine.
+    Clone,
     /// Two machines join with one token that admits only one.
     JoinTwice,
     /// Clients send more than a node can take.
@@ -205,7 +207,7 @@ impl Kind {
         let harmless = survivable.chain(Self::OF_OPERATORS);
         harmless
             .chain(Self::DAMAGING)
-            .chain([Self::Overload, Self::IgnoredSyncs])
+            .chain([Self::Overload, Self::Clone, Self::IgnoredSyncs])
     }
 
     /// The name on command lines and in reports.
@@ -268,6 +270,7 @@ impl Kind {
             Self::Stranger => ("stranger", &["stranger-connected"]),
             Self::Liar => ("liar", &["lied"]),
             Self::Move => ("move", &["address-changed"]),
+            Self::Clone => ("clone", &["cloned"]),
             Self::JoinTwice => ("join-twice", &["second-join-refused"]),
             Self::RotateCa => ("rotate-ca", &["ca-rotated"]),
             Self::Overload => ("overload", &["overloaded"]),

@@ -229,6 +229,7 @@ impl Variant<'_> {
             Kind::JoinTwice => Fault::Member(MemberChange::JoinTwice),
             Kind::RotateCa => Fault::Member(MemberChange::RotateCa),
             Kind::Move => Fault::Member(MemberChange::Move(self.node())),
+            Kind::Clone => Fault::Member(MemberChange::Clone(self.node())),
             Kind::Overload => Fault::Intrusion(Intrusion::Overload(self.node())),
             Kind::Leave => Fault::Member(MemberChange::Leave(self.node())),
             Kind::Remove => Fault::Member(MemberChange::Remove(self.node())),

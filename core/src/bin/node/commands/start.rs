@@ -366,7 +366,7 @@ fn refusal(error: &NodeError) -> Failure {
         NodeError::NoAddress => Exit::Unreachable,
         NodeError::Start(StartError::Raft(_))
         | NodeError::Tls(_)
-        | NodeError::Unasked
+        | NodeError::Waits(_)
         | NodeError::Rejected(_)
         | NodeError::Jump(_)
         | NodeError::Clock(_) => Exit::Failed,

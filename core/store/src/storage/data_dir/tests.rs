@@ -93,7 +93,7 @@ fn a_missing_log_a_foreign_directory_and_a_newer_format_are_refused() {
     let directory = settled(&parent);
     StdDisk.remove(&directory.path().join(LOG_HEAD)).unwrap();
     assert!(matches!(
-        directory.inspect(Beginning::Usual),
+        directory.require_log(),
         Err(DirectoryError::LogMissing { .. })
     ));
     let newer = br#"{"format": 2, "something": "else"}"#;
@@ -128,11 +128,11 @@ fn no_error_advises_to_delete_databases() {
         let lost = matches!(refused, DirectoryError::IdentityLost { .. });
         assert!(lost, "{refused}");
     }
-    let outdated = NodeRecord {
-        unfit: Some(Unfit::Outdated),
+    let copy = NodeRecord {
+        unfit: Some(Unfit::SecondCopy),
         ..record()
     };
-    directory.write_identity(&outdated).unwrap();
+    directory.write_identity(&copy).unwrap();
     refusals.push(refusal());
     directory.write_identity(&record()).unwrap();
     StdDisk.remove(&directory.path().join(LOG_HEAD)).unwrap();
@@ -319,27 +319,27 @@ fn a_spare_has_no_log_to_miss() {
     assert_eq!(directory.inspect(Beginning::Existing).unwrap(), Some(spare));
     directory.write_identity(&record()).unwrap();
     assert!(matches!(
-        directory.inspect(Beginning::Existing),
+        directory.require_log(),
         Err(DirectoryError::LogMissing { .. })
     ));
 }
 
 #[test]
-fn what_was_found_outdated_stays_refused_until_another_node_lives_there() {
+fn second_copy_stays_refused_until_another_node_lives_there() {
     let parent = tempfile::tempdir().unwrap();
     let directory = settled(&parent);
-    let outdated = NodeRecord {
-        unfit: Some(Unfit::Outdated),
+    let copy = NodeRecord {
+        unfit: Some(Unfit::SecondCopy),
         ..record()
     };
-    directory.write_identity(&outdated).unwrap();
+    directory.write_identity(&copy).unwrap();
     for _ in 0..2 {
         let refused = directory.inspect(Beginning::Existing);
         assert!(matches!(refused, Err(DirectoryError::Unfit { .. })));
     }
     assert_eq!(
         directory.look(Beginning::Existing).unwrap(),
-        Some(outdated),
+        Some(copy),
         "a recovery judges by itself"
     );
     directory.write_identity(&record()).unwrap();

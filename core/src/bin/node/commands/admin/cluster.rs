@@ -100,6 +100,10 @@ pub(crate) struct AddNodeArguments {
     /// The name that the node must have.
     #[arg(long)]
     name: Option<String>,
+    /// Remove this member, whose machine has lost its disk or its key, and admit a node of the same
+    /// name in its place. A member that still responds is not replaced.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "uses"])]
+    replace: Option<String>,
     /// The output format.
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
@@ -180,13 +184,24 @@ pub(crate) fn add_node(arguments: AddNodeArguments) -> Result<(), Failure> {
         ttl_ms: u64::try_from(arguments.ttl.as_millis()).unwrap_or(u64::MAX),
         uses: arguments.uses,
         spare_only: arguments.worker || arguments.role == Role::Spare,
-        name: arguments.name.unwrap_or_default(),
+        replaces: arguments.replace.is_some(),
+        name: arguments
+            .replace
+            .clone()
+            .or(arguments.name)
+            .unwrap_or_default(),
     };
     let reply = call(&arguments.target.data_dir, async |mut node| {
         Ok(node.add_node(request).await?.into_inner())
     })?;
+    // With this flag the machine needs no programs of the control plane.
+    let mut flags = String::from(if arguments.worker { " --worker" } else { "" });
+    if let Some(name) = arguments.replace {
+        eprintln!("{}", reply.removal);
+        flags.push_str(&format!(" --name {name} --wipe"));
+    }
     match arguments.output {
-        Output::Text => print::text(&invitation(&reply, arguments.worker)),
+        Output::Text => print::text(&invitation(&reply, &flags)),
         Output::Json => say!("{:#}", as_json(&reply)),
     }
     if !reply.opened.is_empty() {
@@ -213,11 +228,9 @@ fn warning(members: &[String]) -> Option<String> {
     })
 }
 
-fn invitation(reply: &AddNodeReply, is_worker: bool) -> String {
-    // With this flag the machine needs no programs of the control plane.
-    let flag = if is_worker { " --worker" } else { "" };
+fn invitation(reply: &AddNodeReply, flags: &str) -> String {
     let mut text = format!(
-        "From the node you wish to join to this cluster, run the following:\nquorate join {}{flag}\n",
+        "From the node you wish to join to this cluster, run the following:\nquorate join {}{flags}\n",
         reply.line
     );
     if reply.alternatives.len() > 1 {
@@ -225,7 +238,7 @@ fn invitation(reply: &AddNodeReply, is_worker: bool) -> String {
             "\nThat line holds every address. If only one of them can be reached from there, one of these is shorter:\n",
         );
         for line in &reply.alternatives {
-            text.push_str(&format!("quorate join {line}{flag}\n"));
+            text.push_str(&format!("quorate join {line}{flags}\n"));
         }
     }
     text
@@ -420,9 +433,9 @@ mod tests {
             ..AddNodeReply::default()
         };
         let alone = "From the node you wish to join to this cluster, run the following:\nquorate join whole\n";
-        assert_eq!(invitation(&reply, false), alone);
+        assert_eq!(invitation(&reply, ""), alone);
         reply.alternatives.push("b".into());
-        assert!(invitation(&reply, false).ends_with("quorate join a\nquorate join b\n"));
-        assert!(invitation(&reply, true).ends_with("quorate join b --worker\n"));
+        assert!(invitation(&reply, "").ends_with("quorate join a\nquorate join b\n"));
+        assert!(invitation(&reply, " --worker").ends_with("quorate join b --worker\n"));
     }
 }
