@@ -65,6 +65,10 @@ pub enum Kind {
     FailedDisk,
     /// Too few voters respond.
     NoQuorum,
+    /// A member keeps acknowledged writes that the cluster has lost.
+    LostWrites,
+    /// A member's data are damaged, and not mended yet.
+    Damaged,
     /// An alarm is raised.
     Alarm,
     /// A member reports any other problem.
@@ -75,6 +79,10 @@ pub enum Kind {
     NoSigningKey,
     /// A rotation of the CAs waits for lost members.
     Rotation,
+    /// A second copy of a member was started lately.
+    SecondCopy,
+    /// A member has mended its data lately.
+    Mended,
     /// The last fsync of a member was slow.
     SlowDisk,
     /// The round trip from the leader to a member is long.
@@ -132,6 +140,7 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
         let runs = runs(node, facts);
         let trouble = trouble(&node.name, &node.report).filter(|_| runs);
         found.extend([trouble.or_else(|| lost(node, runs)), settings(node)]);
+        found.extend([lost_writes(node), second_copy(node), mended(node)]);
         // The report of any other member is out of date.
         if responds(node) {
             found.extend([disk(node), link(node), clock(node, usual_clock)]);
@@ -288,11 +297,27 @@ fn exposed_key(status: &Status) -> Option<Finding> {
 
 /// The problem that the member `name` reports of itself.
 fn trouble(name: &str, report: &NodeReport) -> Option<Finding> {
-    let problem = report.problem.clone()?;
+    let receives = || {
+        report
+            .repair
+            .is_due
+            .then(|| "it receives its data anew".to_owned())
+    };
+    let problem = report.problem.clone().or_else(receives)?;
     let (kind, advice) = if report.disk_full == Some(true) {
         (
             Kind::FullDisk,
             "Delete other files from its disk, or grow the volume. The node then continues by itself",
+        )
+    } else if report.repair.has_given_up {
+        (
+            Kind::Damaged,
+            "Stop it and replace its disk. Otherwise it tries again a day after the first of these repairs",
+        )
+    } else if report.repair.is_due {
+        (
+            Kind::Damaged,
+            "Keep its data directory. It mends itself while the other voters have a quorum",
         )
     } else if report.lacks_raft {
         (
@@ -305,6 +330,38 @@ fn trouble(name: &str, report: &NodeReport) -> Option<Finding> {
     Some(Finding {
         member: Some(name.to_owned()),
         ..Finding::of_cluster(kind, problem, advice)
+    })
+}
+
+fn lost_writes(node: &NodeStatus) -> Option<Finding> {
+    let kept = node.report.repair.only_copies.join(" and ");
+    (!kept.is_empty()).then(|| {
+        let problem = format!("the cluster has lost acknowledged writes, and {kept} has their only copy");
+        let advice = "Read unshared-entries.txt there, and write again what is still needed. Then move that directory away";
+        Finding::of(node, Kind::LostWrites, problem, advice)
+    })
+}
+
+fn second_copy(node: &NodeStatus) -> Option<Finding> {
+    let address = node.report.second_copy.as_ref()?;
+    let problem = format!("a second copy of it was started at {address}, and was refused");
+    let advice = "Stop the service on that machine. Its log says how it can join as a new member";
+    Some(Finding::of(node, Kind::SecondCopy, problem, advice))
+}
+
+fn mended(node: &NodeStatus) -> Option<Finding> {
+    let repair = &node.report.repair;
+    (!repair.is_due && !repair.recent.is_empty()).then(|| {
+        let problem = format!(
+            "it has mended itself from its peers within the last day: {}",
+            repair.recent
+        );
+        Finding::of(
+            node,
+            Kind::Mended,
+            problem,
+            "If that happens again, check its disk",
+        )
     })
 }
 

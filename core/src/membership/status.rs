@@ -226,6 +226,12 @@ pub struct NodeReport {
     pub database_bytes: Option<u64>,
     /// The member's settings for the planner, if they differ from the leader's.
     pub other_aims: Option<String>,
+    /// What it has mended from its peers, and has yet to mend. The findings show this.
+    #[serde(skip)]
+    pub repair: crate::proto::peer::RepairReport,
+    /// The address of a second copy of it that has ended lately.
+    #[serde(skip)]
+    pub second_copy: Option<String>,
     /// The bytes of its state database that hold data.
     #[serde(skip)]
     pub bytes_in_use: Option<u64>,
@@ -269,7 +275,16 @@ impl Status {
         assessment: &Assessment,
         plan: &Plan,
     ) -> Self {
-        let voters = voter_status(assessment);
+        let mut voters = voter_status(assessment);
+        // A voter under repair may take part in Raft, but it is no sound copy of the data.
+        let counting = assessment
+            .with_role(Role::Voter)
+            .filter(|voter| voter.counts());
+        let unsound = counting
+            .filter_map(|voter| reports.get(&voter.id))
+            .filter(|it| it.repair.is_due)
+            .count();
+        voters.survives = voters.survives.map(|it| it.saturating_sub(unsound));
         let leaders = reports.get(&assessment.leader);
         let is_full = leaders.and_then(|report| report.disk_full);
         let availability = match voters.survives {

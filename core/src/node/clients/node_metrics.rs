@@ -102,6 +102,11 @@ impl NodeMetrics {
         let name = "quorate_log_bytes";
         let bytes = self.node.replica.upkeep().log_bytes().unwrap_or_default();
         page.gauge(name, "Size of the entries in the Raft log.", bytes);
+        let repairs = self.status.repairs();
+        let help = "How often this node has replaced its data from its peers.";
+        page.counter("quorate_repairs_total", help, repairs.count);
+        let help = "Whether this node's data wait for a repair, or for its end.";
+        page.gauge("quorate_repair_due", help, u8::from(repairs.is_due));
     }
 
     fn write_peers(&self, page: &mut Exposition) {

@@ -15,10 +15,11 @@ use crate::ids::NodeId;
 use crate::membership::health::SaidOfLog;
 use crate::membership::status::NodeReport;
 use crate::node::discovery::known_members::KnownMembers;
-use crate::proto::peer::ReportResponse;
+use crate::proto::peer::{RepairReport, ReportResponse};
 use crate::raft::replica::Replica;
 use crate::raft::timing::config::LONGEST_ROUND_TRIP;
 use crate::runtime::{self, Task};
+use crate::storage::repairs::MOST_ONLY_COPIES;
 
 /// The most characters of a text in a report.
 const LONGEST_TEXT: usize = 1000;
@@ -89,7 +90,19 @@ impl Inquiry {
         let pace = self.replica.peers().pace();
         // Every state has at least revision 1.
         let has_state = report.revision > 0;
+        let repair = report.repair.clone().unwrap_or_default();
         NodeReport {
+            repair: RepairReport {
+                recent: printable(&repair.recent),
+                only_copies: repair
+                    .only_copies
+                    .iter()
+                    .take(MOST_ONLY_COPIES)
+                    .map(|it| printable(it))
+                    .collect(),
+                ..repair
+            },
+            second_copy: self.replica.peers().incarnations().copy_of(self.node),
             version: Some(printable(&report.version)),
             problem: (!report.problem.is_empty()).then(|| printable(&report.problem)),
             disk_full: Some(report.disk_full),

@@ -72,6 +72,11 @@ impl StatusBoard {
         self.latest.lock().clone()
     }
 
+    /// What this node has mended from its peers, and has yet to mend.
+    pub(crate) fn repairs(&self) -> crate::proto::peer::RepairReport {
+        self.role.repair.report()
+    }
+
     /// The latest status as a reply message. `None` unless this node leads.
     pub(crate) fn latest_reply(&self) -> Option<StatusReply> {
         let status = Status::clone(&*self.latest()?);
@@ -171,6 +176,7 @@ impl StatusBoard {
             problem: replica.problem().reason(),
             disk_full: Some(replica.problem().is_full()),
             lacks_raft: self.node.record.holds_log() && replica.raft().is_none(),
+            repair: self.role.repair.report(),
             ..NodeReport::default()
         };
         let (me, newer) = (self.node.identity().node, replica.problem().newer_epoch());

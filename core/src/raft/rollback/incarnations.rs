@@ -79,14 +79,11 @@ impl Incarnations {
         self.own
     }
 
-    /// The members of which a second copy has ended lately, each with the address that it named.
+    /// The address that a second copy of `node` has named, if one has ended lately.
     #[must_use]
-    pub fn copies(&self) -> Vec<(NodeId, String)> {
-        let recent = |(node, known): (&NodeId, &Known)| {
-            let (at, address) = known.copy.clone()?;
-            (runtime::now() - at < SHOWN_FOR).then_some((*node, address))
-        };
-        self.peers.lock().iter().filter_map(recent).collect()
+    pub fn copy_of(&self, node: NodeId) -> Option<String> {
+        let (at, address) = self.known(node).copy?;
+        (runtime::now() - at < SHOWN_FOR).then_some(address)
     }
 
     /// Takes the voter that has refused this node since the last call.
