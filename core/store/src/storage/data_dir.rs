@@ -165,8 +165,8 @@ impl Directory {
         }
     }
 
-    /// Like [`Directory::inspect`], but accepts a second copy: a recovery compares its data with those
-    /// of other nodes by itself.
+    /// Like [`Directory::inspect`], but accepts a second copy: a recovery compares its data with
+    /// those of other nodes by itself.
     ///
     /// # Errors
     /// The other errors of [`Directory::inspect`].

@@ -37,7 +37,8 @@
 //! * **A spare becomes a standby:** log and state are created, then `holds_log` is set. A voter or
 //!   standby that becomes a spare clears `holds_log` and then deletes them. A log that is missing
 //!   although `holds_log` is set was therefore lost by accident, and needs a repair.
-//! * **A repair** marks the data as unfit, moves them ([`repairs`]), and clears mark and `holds_log`.
+//! * **A repair** marks the data as unfit, moves them ([`repairs`]), and clears mark and
+//!   `holds_log`.
 //! * **Leaving the cluster:** `identity.json` is renamed to `left.identity.json`, the state is
 //!   renamed likewise and stays as a copy, and the log is deleted.
 

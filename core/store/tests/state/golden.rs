@@ -764,6 +764,7 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         .encode_to_vec()
     };
     let report = ReportResponse {
+        repair: None,
         node: 1,
         version: "v".into(),
         term: 3,
