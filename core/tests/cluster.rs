@@ -705,11 +705,11 @@ async fn a_running_follower_that_lacks_what_it_acknowledged_is_mended() {
     assert!(AppendStream::open(&mut client, append).await.is_err());
     let mended = async {
         while follower.handle().repairs().count == 0 || follower.handle().repairs().is_due {
-            quorate::runtime::sleep(Duration::from_millis(20)).await;
+            runtime::sleep(Duration::from_millis(20)).await;
         }
     };
     assert!(
-        quorate::runtime::timeout(Duration::from_secs(60), mended)
+        runtime::timeout(Duration::from_secs(60), mended)
             .await
             .is_ok()
     );

@@ -119,8 +119,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// After the heal, asks again for the removal of liars that are still members. They are dead
     /// machines: a rotation waits for them, and they have no Node in Kubernetes.
     pub(super) fn remove_liars(&mut self) {
-        let is_due =
-            self.unhealthy.is_some() && (self.options.kubernetes || self.rotation.is_some());
+        let is_due = self.is_healed && (self.options.kubernetes || self.rotation.is_some());
         let Some((host, view)) = self.informed(None).filter(|_| is_due) else {
             return;
         };

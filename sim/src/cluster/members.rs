@@ -182,7 +182,9 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     pub(super) fn changes_done(&mut self) -> Result<(), NotYet> {
-        self.replace_beyond_repair();
+        if self.is_healed {
+            self.replace_beyond_repair();
+        }
         self.clones_are_refused()?;
         self.remove_liars();
         self.drive_changes();

@@ -102,6 +102,8 @@ pub struct Cluster<'world, E: Engine> {
     damaged: BTreeSet<u64>,
     /// The machines that were started on a copy of a member's disk.
     clones: Vec<HostId>,
+    /// Whether the faults have ended.
+    is_healed: bool,
     intruders: Intruders,
     timing: Timing,
     /// What the injected faults take away, each until its end.
@@ -193,6 +195,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             rotation: None,
             damaged: BTreeSet::new(),
             clones: Vec::new(),
+            is_healed: false,
             intruders: Intruders::default(),
             timing,
             outages: Vec::new(),
@@ -365,6 +368,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     pub fn heal(&mut self) {
         let _ = self.world.heal();
         self.outages.clear();
+        self.is_healed = true;
         self.timeline.heal(self.world.now());
         self.intruders.end();
         let fakes = Arc::clone(&self.operator.lock().fakes);

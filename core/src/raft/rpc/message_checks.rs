@@ -288,6 +288,7 @@ mod tests {
                     }
                 };
             peer::AppendRequest {
+                acknowledged: None,
                 route: None,
                 vote,
                 previous,
