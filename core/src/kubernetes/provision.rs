@@ -146,7 +146,7 @@ fn refusal(view: &MemberView, node: NodeId, status: Status) -> Error {
 }
 
 async fn enroll(context: &Context, view: &MemberView, seat: Seat) -> Result<(), Error> {
-    if context.node.holds_log() {
+    if context.node.replica().raft().is_some() {
         return propose(context, Change::Seat(seat)).await;
     }
     let mut error = None;

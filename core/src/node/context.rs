@@ -9,8 +9,8 @@ use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
 use super::discovery::peer_port::PeerPort;
-use crate::ids::Identity;
-use crate::raft::replica::Replica;
+use crate::ids::{Identity, NodeId};
+use crate::raft::replica::{NO_RAFT, Replica};
 use crate::raft::rpc::peers::with_timeout;
 
 /// The state that the parts of a node share.
@@ -30,6 +30,32 @@ impl NodeContext {
         self.replica.peers().identity()
     }
 
+    /// Whether this node has a state that clients may read. A new standby has to catch up first.
+    pub(super) fn has_state(&self) -> bool {
+        self.record.holds_log()
+            && self.replica.committed().is_some()
+            && self.replica.has_caught_up()
+    }
+
+    /// Whether this node passes its clients' requests on. It does so without a state, and while it
+    /// avoids its disk. But no member could do more for a client than a leader with sound data.
+    pub(super) fn forwards(&self) -> bool {
+        let replica = &self.replica;
+        !self.has_state()
+            || replica.avoids_disk() && (!replica.leads() || replica.problem().damage().is_some())
+    }
+
+    /// The members to which this node forwards, in the order in which it tries them.
+    pub(super) fn forwarding_targets(&self) -> Vec<NodeId> {
+        if self.replica.problem().newer_epoch().is_some() {
+            return Vec::new();
+        }
+        // While Raft runs, the member view may name a former leader, whose disk has failed too.
+        let (mut holders, leader) = (self.members.holders(), self.replica.leader());
+        holders.sort_by_key(|node| Some(*node) != leader);
+        holders
+    }
+
     /// Wraps `message` in a request with the usual timeout for a call to the leader.
     pub(super) fn in_time<T>(&self, message: T) -> Request<T> {
         with_timeout(message, self.replica.timing().request_timeout())
@@ -42,7 +68,8 @@ impl NodeContext {
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
         match self.replica.read_index() {
             Some(read_index) if read_index.pass().await.is_ok() => Ok(()),
-            _ => Err(Status::unavailable("no quorum of the cluster responds")),
+            None => Err(Status::unavailable(NO_RAFT)),
+            Some(_) => Err(Status::unavailable("no quorum of the cluster responds")),
         }
     }
 

@@ -174,6 +174,13 @@ impl NodeHandle {
         self.role.repair.report()
     }
 
+    /// The member to which this node forwards its clients' requests first, while it forwards.
+    #[must_use]
+    pub fn forwards_to(&self) -> Option<NodeId> {
+        let first = self.context.forwarding_targets().first().copied();
+        first.filter(|_| self.context.forwards())
+    }
+
     /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {

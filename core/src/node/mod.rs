@@ -421,9 +421,7 @@ impl Node {
     ) {
         let context = Arc::clone(&self.handle.context);
         let gateway = Arc::new(ClientGateway {
-            replica: Arc::clone(&context.replica),
-            record: Arc::clone(&context.record),
-            members: Arc::clone(&context.members),
+            node: Arc::clone(&context),
             api: Arc::clone(&self.api),
             slots: ForwardingSlots::new(&self.handle.status.shortages),
             hosts: allowed_hosts(&context.config),

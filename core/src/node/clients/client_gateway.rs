@@ -1,5 +1,6 @@
 //! The client port. A node with data serves requests itself. A spare has no data, so it forwards
-//! every request, serializable reads included.
+//! every request, serializable reads included. So does a node that cannot use its disk. If that
+//! node reaches no other member, it serves what it still can.
 //!
 //! A spare forwards under its own certificate. So it forwards only requests that have an
 //! [`Endpoint`], and over connections on which the receiver serves nothing else.
@@ -21,9 +22,8 @@ use super::forwarding_slots::ForwardingSlots;
 use super::index_stamps::unstamp;
 use crate::etcd::{AllowedHosts, ClientApi, Endpoint, not_found};
 use crate::etcd_error::EtcdError;
-use crate::node::directory::node_record::RecordFile;
-use crate::node::discovery::known_members::KnownMembers;
-use crate::raft::replica::Replica;
+use crate::node::context::NodeContext;
+use crate::paths;
 use crate::runtime::BoxFuture;
 use crate::transport::grpc::error_trailers;
 use crate::transport::{
@@ -48,55 +48,102 @@ const HOP_BY_HOP: [&str; 5] = [
 
 /// Sends a client's request to the services here, or to a member that holds data.
 pub(crate) struct ClientGateway {
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) record: Arc<RecordFile>,
-    pub(crate) members: Arc<KnownMembers>,
+    pub(crate) node: Arc<NodeContext>,
     pub(crate) api: Arc<ClientApi<EtcdBackend>>,
     pub(crate) slots: ForwardingSlots,
     pub(crate) hosts: AllowedHosts,
 }
 
 impl ClientGateway {
-    async fn forward(&self, client: &Connection, request: Request) -> Result<Response, Status> {
-        let peers = self.replica.peers();
-        let holders = self.members.holders();
-        let slot = self.slots.take(client, &request)?;
-        let channel = |node| peers.forwarding_channel(node, slot.connection, slot.windows);
-        forward_to(holders.into_iter().map(channel), request, slot.permit).await
+    /// Whether a request asks about this node's own data, which no other member can tell.
+    fn is_about_this_node(&self, endpoint: Endpoint, path: &str) -> bool {
+        let method = paths::behind_json(path).unwrap_or(path);
+        match method.strip_prefix("/etcdserverpb.Maintenance/") {
+            Some("Status" | "Defragment" | "Hash" | "HashKV") => self.node.has_state(),
+            // The list has the alarms of this node's disk, but a change needs Raft.
+            Some("Alarm") => self.node.has_state() && self.node.replica.raft().is_some(),
+            _ => {
+                endpoint == Endpoint::Metrics
+                    || endpoint == Endpoint::Page && self.node.record.holds_log()
+            }
+        }
+    }
+
+    fn serve(&self, client: Arc<Connection>, mut request: Request) -> BoxFuture<'static, Response> {
+        // Only a member may make a read wait for a log index.
+        request.headers_mut().remove(FORWARDED_INDEX);
+        Arc::clone(&self.api).handle(client, request)
+    }
+
+    async fn forward(
+        self: Arc<Self>,
+        endpoint: Endpoint,
+        client: Arc<Connection>,
+        mut request: Request,
+    ) -> Response {
+        let peers = Arc::clone(self.node.replica.peers());
+        let slot = self.slots.take(&client, &request);
+        let way = async {
+            let slot = slot?;
+            let channel = |node| peers.forwarding_channel(node, slot.connection, slot.windows);
+            let members = self.node.forwarding_targets().into_iter().map(channel);
+            Ok::<_, EtcdError>((first_reached(members).await?, slot.permit))
+        };
+        let way = way.await;
+        if way.is_err() && self.node.has_state() {
+            return self.serve(client, request).await;
+        }
+        name_user(request.headers_mut(), &client);
+        name_client(request.headers_mut(), &client);
+        let index = self.node.replica.highest_index();
+        request.headers_mut().insert(FORWARDED_INDEX, index.into());
+        let uri = request.uri().clone();
+        let forward = |request| async move {
+            let response = match way {
+                Ok((member, slot)) => forward_to(member, request, slot).await,
+                Err(error) => Err(error.into()),
+            };
+            let response = response.unwrap_or_else(Status::into_http);
+            let response = endpoint.translate(uri.path(), response);
+            unstamp(response, move |index| peers.pass_on(index))
+        };
+        self.api.relay(request, forward).await
     }
 }
 
-/// Forwards a request to the first member with data that can be reached. The request is never sent
-/// twice.
-async fn forward_to(
-    members: impl Iterator<Item = Channel>,
-    request: Request,
-    slot: Permit,
-) -> Result<Response, Status> {
-    for mut member in members {
+/// The first of these members that can be reached.
+async fn first_reached(members: impl Iterator<Item = Channel>) -> Result<Channel, EtcdError> {
+    for member in members {
         match member.reach().await {
-            Ok(()) => {
-                let request = prepared(request);
-                let has_deadline = request.headers().contains_key(deadline::HEADER);
-                let response = member.call(request).await;
-                let response = response.map_err(|status| to_etcd_error(status, has_deadline))?;
-                let kind = response.headers().get(CONTENT_TYPE);
-                let is_json = kind.is_some_and(|kind| kind == "application/json");
-                let mut response = response.map(|body| {
-                    let forwarded = Forwarded {
-                        body: Some(body),
-                        has_deadline,
-                        is_json,
-                    };
-                    Body::from(tonic::body::Body::new(forwarded))
-                });
-                hold_until_sent(&mut response, slot);
-                return Ok(response);
-            }
+            Ok(()) => return Ok(member),
             Err(error) => tracing::debug!(%error, "a member with data cannot be reached"),
         }
     }
-    Err(EtcdError::NoLeader.into())
+    Err(EtcdError::NoLeader)
+}
+
+/// Forwards a request to a member with data. The request is never sent twice.
+async fn forward_to(
+    mut member: Channel,
+    request: Request,
+    slot: Permit,
+) -> Result<Response, Status> {
+    let request = prepared(request);
+    let has_deadline = request.headers().contains_key(deadline::HEADER);
+    let response = member.call(request).await;
+    let response = response.map_err(|status| to_etcd_error(status, has_deadline))?;
+    let kind = response.headers().get(CONTENT_TYPE);
+    let is_json = kind.is_some_and(|kind| kind == "application/json");
+    let mut response = response.map(|body| {
+        let forwarded = Forwarded {
+            body: Some(body),
+            has_deadline,
+            is_json,
+        };
+        Body::from(tonic::body::Body::new(forwarded))
+    });
+    hold_until_sent(&mut response, slot);
+    Ok(response)
 }
 
 /// The client's error when a call to a member failed on the way. Once the call may have been sent,
@@ -197,7 +244,7 @@ impl Handler for ClientGateway {
     fn handle(
         self: Arc<Self>,
         connection: Arc<Connection>,
-        mut request: Request,
+        request: Request,
     ) -> BoxFuture<'static, Response> {
         if let Some(refusal) = self.hosts.refuse_web_page(&request) {
             return Box::pin(std::future::ready(refusal));
@@ -208,31 +255,10 @@ impl Handler for ClientGateway {
         if let Some(refusal) = endpoint.refuse_large_headers(&request) {
             return Box::pin(std::future::ready(refusal));
         }
-        // A new standby cannot serve calls until it has caught up. Its pages say so.
-        let is_ready = || self.replica.committed().is_some() && self.replica.has_caught_up();
-        let is_served = self.record.holds_log() && (endpoint == Endpoint::Page || is_ready());
-        // Each node has metrics of its own.
-        if is_served || endpoint == Endpoint::Metrics {
-            // Only a spare may make a read wait for a log index.
-            request.headers_mut().remove(FORWARDED_INDEX);
-            return Arc::clone(&self.api).handle(connection, request);
+        if !self.node.forwards() || self.is_about_this_node(endpoint, request.uri().path()) {
+            return self.serve(connection, request);
         }
-        name_user(request.headers_mut(), &connection);
-        name_client(request.headers_mut(), &connection);
-        let index = self.replica.highest_index();
-        request.headers_mut().insert(FORWARDED_INDEX, index.into());
-        Box::pin(async move {
-            let (uri, peers) = (request.uri().clone(), Arc::clone(self.replica.peers()));
-            let forward = |request| {
-                let forwarded = self.forward(&connection, request);
-                async move {
-                    let response = forwarded.await.unwrap_or_else(Status::into_http);
-                    let response = endpoint.translate(uri.path(), response);
-                    unstamp(response, move |index| peers.pass_on(index))
-                }
-            };
-            self.api.relay(request, forward).await
-        })
+        Box::pin(self.forward(endpoint, connection, request))
     }
 }
 
@@ -295,7 +321,9 @@ mod tests {
         ) -> BoxFuture<'static, Response> {
             Box::pin(async move {
                 let slot = Pool::new(1, 0).take(&Holder::Connection(1), 1).unwrap();
-                let forwarded = forward_to(self.0.iter().cloned(), request, slot);
+                let forwarded = async {
+                    forward_to(first_reached(self.0.iter().cloned()).await?, request, slot).await
+                };
                 forwarded.await.unwrap_or_else(Status::into_http)
             })
         }

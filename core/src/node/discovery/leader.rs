@@ -74,6 +74,11 @@ impl Leader {
         Local {
             // A spare takes no part in Raft. The leader sends it the member view.
             leader: match self.record.holds_log() {
+                // So it does for a member whose Raft has ended.
+                true if self.replica.avoids_disk() => {
+                    let shown = view.leader.filter(|leader| *leader != self.me());
+                    self.replica.leader().or(shown)
+                }
                 true => self.replica.leader(),
                 false => view.leader,
             },
@@ -85,7 +90,8 @@ impl Leader {
     /// The most likely leader. Sends no probe.
     pub(crate) fn get(&self) -> Option<NodeId> {
         let local = self.local();
-        self.table.lock().leader(local)
+        let leader = self.table.lock().leader(local);
+        leader.filter(|_| self.replica.problem().newer_epoch().is_none())
     }
 
     /// Where a leader's decision is made now.

@@ -20,7 +20,7 @@ use crate::proto::store::Command;
 use crate::proto::store::command::Body;
 use crate::raft::replica::Replica;
 use crate::runtime;
-use crate::state::{Usage, frees_space};
+use crate::state::{Usage, adds_data};
 
 /// How often a node measures its database while entries are applied.
 const ROUND: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ impl QuotaGuard {
             command.body,
             Some(Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_))
         );
-        if !grows || frees_space(command) {
+        if !grows || !adds_data(command) {
             return Ok(None);
         }
         let bytes = command.encoded_len() as u64 + WRITE_BYTES;

@@ -1,4 +1,7 @@
 //! Stops taking writes before the disk is full, and keeps the log short.
+//!
+//! The node keeps its reserve until a write of its own needs the space. A program that fills the
+//! disk would take a reserve that is given up earlier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +38,9 @@ impl SpaceGuard {
     pub(crate) async fn run(self) {
         let (directory, replica, limits) = (&self.directory, &self.replica, self.limits);
         let problem = replica.problem();
-        let mut reserved = !problem.is_full() && directory.reserve(limits.reserve).is_ok();
+        if !problem.is_full() {
+            let _optional = directory.reserve(limits.reserve);
+        }
         let mut round = ROUND;
         let mut shrinking = LastingFailure::default();
         loop {
@@ -53,8 +58,10 @@ impl SpaceGuard {
             // Read only when it matters, so that an idle node reads nothing.
             let is_scarce = free < limits.min_free + limits.reserve;
             let reusable = is_scarce.then(|| replica.reusable_bytes());
+            // A reserve that is still there needs no room. A quarter remains as the hysteresis.
+            let is_reserved = full && directory.has_reserve();
             let space = DiskSpace {
-                free,
+                free: free.saturating_add(u64::from(is_reserved) * limits.reserve / 4 * 3),
                 reusable: reusable.unwrap_or_default(),
             };
             let is_full = limits.is_full(full, space);
@@ -67,16 +74,17 @@ impl SpaceGuard {
                 runtime::observe(|| Event::Recovered {
                     path: "writes refused by a full disk",
                 });
-                if reserved && directory.release_reserve().is_ok() {
-                    reserved = false;
-                }
             } else if full && !is_full {
                 tracing::info!(free, "there is room again: writes are taken");
-                reserved = directory.reserve(limits.reserve).is_ok();
+                let _optional = directory.reserve(limits.reserve);
                 problem.set_full(false);
                 runtime::observe(|| Event::Recovered {
                     path: "writes taken again after a full disk",
                 });
+            }
+            if is_reserved && is_full && replica.on_probation().is_some() {
+                // A write has failed, and has ended Raft.
+                let _tried_again = directory.release_reserve();
             }
             round = if problem.is_full() || free / 4 > limits.min_free {
                 ROUND

@@ -1,7 +1,7 @@
 //! Finds the node that serves a request, checks its token, and finds its stream.
 //!
 //! The leader serves all requests, so that the writers of a database wait in one queue. A node with
-//! data serves stale reads itself.
+//! data serves stale reads itself, unless its disk has failed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -136,7 +136,10 @@ impl SqlService {
 
     /// Serves a request of this node's client, here or at the leader. It is never sent twice.
     pub(crate) async fn route(&self, request: SqlRequest) -> SqlReply {
-        if request.stale && self.node.record.holds_log() && self.node.replica.has_caught_up() {
+        // A stale stream needs one node for all its requests, so it stays while the state follows.
+        let replica = &self.node.replica;
+        let follows = replica.on_probation().is_none() && replica.problem().damage().is_none();
+        if request.stale && self.node.has_state() && (follows || self.node.leader.get().is_none()) {
             return self.serve(request).await;
         }
         let leader = match self.node.leader.decider() {

@@ -20,7 +20,8 @@ use crate::proto::store::Command;
 use crate::raft::apply::deferred_commit::DeferredCommit;
 use crate::runtime;
 use crate::state::reader_pool::Readers;
-use crate::state::{State, StateError, frees_space};
+use crate::state::{State, StateError, adds_data};
+use crate::storage::data_dir::Directory;
 use crate::storage::free_pages::Shrink;
 
 /// Free space that deletions may not use, because the log needs it.
@@ -52,17 +53,25 @@ impl FullDisk {
         if !self.is_full.load(Ordering::Relaxed) {
             return true;
         }
-        let (Some(readers), true) = (self.readers.upgrade(), frees_space(command)) else {
+        let (Some(readers), false) = (self.readers.upgrade(), adds_data(command)) else {
             return false;
         };
         let command = command.clone();
         let needed =
             runtime::blocking(move || readers.with(|reader| reader.bytes_to_free(&command)));
-        let (Ok(needed), Ok(free)) = (needed.await, runtime::disk().free_bytes(&self.directory))
-        else {
+        let Ok(needed) = needed.await else {
             return false;
         };
-        needed <= free.saturating_sub(KEPT_BYTES)
+        let directory = Directory::new(runtime::disk(), self.directory.clone());
+        let room = || {
+            directory
+                .free_bytes()
+                .map(|free| free.saturating_sub(KEPT_BYTES))
+        };
+        if room().is_ok_and(|room| room <= needed) && directory.has_reserve() {
+            let _measured_below = directory.release_reserve();
+        }
+        room().is_ok_and(|room| needed <= room)
     }
 
     /// The positions in `commands` of the commands that the node refuses.

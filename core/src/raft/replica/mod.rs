@@ -46,6 +46,9 @@ const DISK_STALLED: Duration = Duration::from_secs(2);
 /// The problem of a node whose disk is stalled.
 const STALLED: &str = "its disk is stalled: an fsync does not return";
 
+/// Why a node without Raft refuses a command.
+pub(crate) const NO_RAFT: &str = "raft does not run on this node: run the command on another voter";
+
 /// A node's part in Raft.
 pub struct Replica {
     databases: Databases,
@@ -61,6 +64,9 @@ pub struct Replica {
     readers: Mutex<Option<Arc<Readers>>>,
     /// Counts the beginnings and ends of instances.
     turns: AtomicU64,
+    /// The last value of `turns` whose instance has proved that the disk works. The first instance
+    /// needs no proof.
+    proved: AtomicU64,
     /// The highest index that any instance of this replica has applied. A client may have read that
     /// state, even if it was never committed to SQLite.
     reached: AtomicU64,
@@ -91,6 +97,7 @@ impl Replica {
             auth: SharedAuth::default(),
             readers: Mutex::new(None),
             turns: AtomicU64::new(0),
+            proved: AtomicU64::new(1),
             reached: AtomicU64::new(0),
             reached_revision: AtomicI64::new(1),
             uncommitted: AtomicBool::new(false),
@@ -369,7 +376,7 @@ impl Replica {
         }
         match self.proposer() {
             Some(proposer) => proposer.propose(command).await,
-            None => Err(ProposeError::Refused("raft does not run".to_owned())),
+            None => Err(ProposeError::Refused(NO_RAFT.to_owned())),
         }
     }
 
@@ -394,6 +401,29 @@ impl Replica {
     #[must_use]
     pub fn disk_stalls(&self) -> bool {
         self.stalled_for() >= DISK_STALLED.max(self.usual_sync() * 4)
+    }
+
+    /// Whether clients are better served by another member: Raft does not run here or has ended
+    /// lately, or the disk is full, stalled or damaged.
+    #[must_use]
+    pub fn avoids_disk(&self) -> bool {
+        self.turns.load(Ordering::SeqCst) != self.proved.load(Ordering::SeqCst)
+            || self.problem.is_full()
+            || self.problem.damage().is_some()
+            || self.disk_stalls()
+    }
+
+    /// The number of the present instance, if an earlier one has ended and this one has not proved
+    /// yet that the disk works. The time between two instances has a number too.
+    #[must_use]
+    pub fn on_probation(&self) -> Option<u64> {
+        let turn = self.turns.load(Ordering::SeqCst);
+        (turn > self.proved.load(Ordering::SeqCst)).then_some(turn)
+    }
+
+    /// Notes that the running instance of this number works. A later instance stays on probation.
+    pub fn end_probation(&self, instance: u64) {
+        self.proved.store(instance, Ordering::SeqCst);
     }
 
     /// How long the log's disk has finished no write although writes are waiting.

@@ -1,4 +1,4 @@
-//! Alarms, which keep the cluster from taking writes until an operator ends them.
+//! Alarms, which keep the cluster from taking writes until a command ends them.
 //!
 //! A node raises `NOSPACE` for itself when its database is larger than its quota. Every replica
 //! then rejects the same commands, whatever its own size. Commands that free space still work.
@@ -43,7 +43,7 @@ impl Raised {
         match self {
             _ if is_allowed => Ok(()),
             Self { corrupt: true, .. } => Err(Rejection::Corrupt),
-            Self { no_space: true, .. } if !space::frees(body) => Err(Rejection::NoSpace),
+            Self { no_space: true, .. } if space::adds(body) => Err(Rejection::NoSpace),
             _ => Ok(()),
         }
     }

@@ -111,7 +111,7 @@ pub use reader::{Interest, Lease, Reader, Revisions, Roster};
 pub use response::{Response, SystemResponse};
 pub use schema::LAYOUT;
 pub use snapshot::{STREAM_FORMAT, SnapshotEncoder, SnapshotReader, Snapshots};
-pub use space::{Usage, frees_space};
+pub use space::{Usage, adds_data};
 pub use sql_view::SqlView;
 pub use versions::{Version, Versions};
 

@@ -1,6 +1,6 @@
 //! Commands that free disk space, and the space that the state uses.
 //!
-//! A node with a nearly full disk refuses writes, except those that free space. A deletion frees
+//! A node with a nearly full disk refuses the commands that add data. A deletion frees
 //! space only after compaction, and first takes some: each deleted key gets one more version.
 
 use rusqlite::Connection;
@@ -24,32 +24,50 @@ const COPIES_OF_KEY: u64 = 4;
 /// may change pages of its own.
 const BYTES_PER_LEASE_KEY: u64 = 16 << 10;
 
-/// Whether a command writes no value, so that the state is smaller after the next compaction. It is
-/// also true for commands that must work on a full disk and change a few bytes at most: lease
-/// checkpoints and alarms.
+/// Whether a command adds data of clients. Only such commands are refused for lack of space.
+///
+/// Every command about members, keys and rights passes: an operator needs them most when the
+/// cluster is in trouble. The match has no wildcard, so that each new command gets a decision.
 #[must_use]
-pub fn frees_space(command: &Command) -> bool {
-    command.body.as_ref().is_some_and(frees)
+pub fn adds_data(command: &Command) -> bool {
+    command.body.as_ref().is_none_or(adds)
 }
 
-pub(super) fn frees(body: &Body) -> bool {
+pub(super) fn adds(body: &Body) -> bool {
     match body {
+        Body::Put(_) | Body::LeaseGrant(_) => true,
+        Body::Txn(txn) => !operations(txn).all(only_deletes),
+        Body::Sql(sql) => match sql.action {
+            Some(Action::Create(_) | Action::Change(_)) | None => true,
+            Some(Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_)) => false,
+        },
         Body::Compact(_)
         | Body::DeleteRange(_)
         | Body::LeaseRevoke(_)
         | Body::LeaseCheckpoint(_)
-        | Body::Alarm(_) => true,
-        // Rights can be taken away on a full disk too.
-        Body::UserDelete(_)
+        | Body::Alarm(_)
+        | Body::ClusterInit(_)
+        | Body::MemberAdmit(_)
+        | Body::MemberUpdate(_)
+        | Body::MemberRemove(_)
+        | Body::RoleChange(_)
+        | Body::TokenAdd(_)
+        | Body::TokenRevoke(_)
+        | Body::Recovery(_)
+        | Body::TrustSet(_)
+        | Body::KeyChange(_)
+        | Body::KubernetesChange(_)
+        | Body::AuthEnable(_)
+        | Body::AuthDisable(_)
+        | Body::UserAdd(_)
+        | Body::UserDelete(_)
+        | Body::PasswordChange(_)
+        | Body::UserGrantRole(_)
         | Body::UserRevokeRole(_)
+        | Body::RoleAdd(_)
         | Body::RoleDelete(_)
-        | Body::RoleRevokePermission(_) => true,
-        Body::Sql(sql) => matches!(
-            sql.action,
-            Some(Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_))
-        ),
-        Body::Txn(txn) => operations(txn).all(only_deletes),
-        _ => false,
+        | Body::RoleGrantPermission(_)
+        | Body::RoleRevokePermission(_) => false,
     }
 }
 
@@ -106,7 +124,7 @@ impl State {
 }
 
 impl Reader {
-    /// An upper bound of the disk space that a command needs while it [frees space](frees_space),
+    /// An upper bound of the disk space that a command needs if it [adds no data](adds_data),
     /// in bytes.
     ///
     /// # Errors
@@ -200,7 +218,7 @@ mod tests {
 
     #[test]
     fn commands_that_write_a_value_free_no_space() {
-        let frees = |body| frees_space(&command(body));
+        let frees = |body| !adds_data(&command(body));
         let delete = || Request::RequestDeleteRange(everything());
         let read = Request::RequestRange(RangeRequest::default());
         let write = || Request::RequestPut(put("key".to_owned(), 0));

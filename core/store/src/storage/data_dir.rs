@@ -476,6 +476,12 @@ impl Directory {
         self.disk.reserve(&self.path.join(RESERVE), bytes)
     }
 
+    /// Whether space is reserved.
+    #[must_use]
+    pub fn has_reserve(&self) -> bool {
+        self.has(RESERVE).unwrap_or_default()
+    }
+
     /// Gives the reserved space back.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 //! * `own_address`: finds this machine's address
 //! * `fd_limit`: the limit on open files, and how many connections fit into it
 //! * `file_modes`: keeps files from other users
-//! | `installed.rs` | the command by which operators run this program |
+//! * `installed`: the command by which operators run this program
 //! * `systemd`: notifies the service manager; `log`: the logger
 
 pub(crate) mod fd_limit;
