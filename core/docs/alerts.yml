@@ -19,12 +19,20 @@ groups:
           summary: "Prometheus reaches no node of {{ $labels.job }}."
           description: Check the network, and `systemctl status quorate` on the machines.
 
-      - alert: QuorateQuotaReached
-        expr: etcd_mvcc_db_total_size_in_bytes{job=~"quorate.*"} / (etcd_server_quota_backend_bytes > 0) > 0.95
+      - alert: QuorateAlarm
+        expr: min by (job, alarm) (quorate_alarm and on (instance) quorate_forwards == 0) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The database of {{ $labels.instance }} is at its quota, where writes stop."
+          summary: "The alarm {{ $labels.alarm }} stops the writes of {{ $labels.job }}."
+          description: Run `quoratectl status`. See "A full disk".
+
+      - alert: QuorateDiskNearlyFull
+        expr: quorate_disk_free_bytes < 512 * 1024 * 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less than 512 MiB free."
           description: See "A full disk".
 
       - alert: QuorateNodeTakesNoWrites
@@ -77,7 +85,7 @@ groups:
           description: Stop other writers to that disk, or move the data directory to an SSD.
 
       - alert: QuorateQuotaNear
-        expr: etcd_mvcc_db_total_size_in_bytes{job=~"quorate.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
+        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~"quorate.*"} / (etcd_server_quota_backend_bytes > 0) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:

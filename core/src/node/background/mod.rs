@@ -19,7 +19,7 @@ use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::guards::quota_guard::QuotaGuard;
 use super::guards::space_guard::SpaceGuard;
-use super::guards::{compactor, probation};
+use super::guards::{compactor, probation, shrinker};
 use super::handle::NodeHandle;
 use super::lasting_failure::LastingFailure;
 use super::members::certificates::Certificates;
@@ -85,6 +85,7 @@ pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> 
         runtime::spawn(state_watch.run()),
         runtime::spawn(space_guard.run()),
         runtime::spawn(probation::run(replica())),
+        runtime::spawn(shrinker::run(replica())),
         runtime::spawn(first_command.run()),
         runtime::spawn(sweeper.run()),
         runtime::spawn(async move { certificates.run().await }),

@@ -539,7 +539,7 @@ impl Backend for EtcdBackend {
     }
 
     async fn write_metrics(&self, page: &mut Exposition) {
-        self.metrics.write(page).await;
+        self.metrics.write(page, &self.alarms()).await;
     }
 }
 

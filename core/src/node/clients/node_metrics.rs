@@ -14,6 +14,7 @@ use crate::node::members::admission::Admission;
 use crate::node::members::status_board::StatusBoard;
 use crate::node::sql::SqlService;
 use crate::proto::admin::AvailabilityCode;
+use crate::proto::etcdserverpb::{AlarmMember, AlarmType};
 use crate::raft::proposer::Proposer;
 use crate::raft::types::LogId;
 use crate::runtime;
@@ -32,7 +33,8 @@ pub(crate) struct NodeMetrics {
 }
 
 impl NodeMetrics {
-    pub(crate) async fn write(&self, page: &mut Exposition) {
+    pub(crate) async fn write(&self, page: &mut Exposition, alarms: &[AlarmMember]) {
+        self.write_obstacles(page, alarms);
         self.write_leader(page).await;
         self.write_proposals(page);
         self.write_disks(page);
@@ -52,10 +54,10 @@ impl NodeMetrics {
 
     async fn write_leader(&self, page: &mut Exposition) {
         let replica = &self.node.replica;
-        let has_leader = if self.node.record.holds_log() {
+        let has_leader = if replica.raft().is_some() {
             replica.leadership().for_clients().is_some()
         } else {
-            // A spare hears nothing of Raft, so it asks the leader whether that has a quorum.
+            // A node without Raft asks the leader whether that has a quorum.
             let reply = self.status.status().await;
             reply.is_ok_and(|reply| reply.availability() != AvailabilityCode::Unavailable)
         };
@@ -68,6 +70,25 @@ impl NodeMetrics {
         let name = "etcd_server_leader_changes_seen_total";
         let help = "How many leaders this node has followed since it was started.";
         page.counter(name, help, replica.leaders_seen().unwrap_or_default());
+    }
+
+    /// What keeps this node from writing.
+    fn write_obstacles(&self, page: &mut Exposition, alarms: &[AlarmMember]) {
+        let writes = alarms.is_empty() && self.node.replica.problem().reason().is_none();
+        let help = "Whether no alarm and no problem of its own keeps this node from writing.";
+        page.gauge("quorate_takes_writes", help, u8::from(writes));
+        let help = "Whether this node passes its clients' requests to another member.";
+        page.gauge("quorate_forwards", help, u8::from(self.node.forwards()));
+        let help = "Whether this node lists the alarm, for the cluster or for its own disk.";
+        let mut raised = page.metric("quorate_alarm", Kind::Gauge, help);
+        for kind in [AlarmType::Nospace, AlarmType::Corrupt] {
+            let is_raised = alarms.iter().any(|alarm| alarm.alarm() == kind);
+            raised.add(&[("alarm", kind.as_str_name())], u8::from(is_raised));
+        }
+        if let Ok(free) = self.node.record.directory().free_bytes() {
+            let help = "Free space of the file system with the data directory.";
+            page.gauge("quorate_disk_free_bytes", help, free);
+        }
     }
 
     fn write_proposals(&self, page: &mut Exposition) {
@@ -144,13 +165,6 @@ impl NodeMetrics {
             let has = u8::from(role == Some(known));
             roles.add(&[("role", &known.to_string())], has);
         }
-        let name = "quorate_takes_writes";
-        let help = "Whether nothing that is wrong with this node keeps it from writing.";
-        page.gauge(
-            name,
-            help,
-            u8::from(self.node.replica.problem().reason().is_none()),
-        );
         let expires = self.node.replica.peers().tls().validity().not_after;
         let name = "quorate_certificate_expiry_timestamp_seconds";
         let help = "When this node's certificate expires, as Unix time.";

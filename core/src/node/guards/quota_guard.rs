@@ -5,7 +5,7 @@
 //! no measurement: an estimate from the last one shows that they fit.
 //!
 //! Free pages and compacted history do not count, so a compaction is enough to get below the quota.
-//! The alarm stays until an operator ends it, as in etcd.
+//! The node ends its own alarm when the refused write would leave a tenth of the quota free.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message as _;
 
+use super::alarm_note::AlarmNote;
 use crate::etcd::WriteError;
 use crate::proto::etcdserverpb::alarm_request::AlarmAction;
 use crate::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
@@ -33,6 +34,7 @@ pub(crate) struct QuotaGuard {
     /// The largest size in bytes.
     quota: u64,
     ledger: Mutex<Ledger>,
+    note: AlarmNote,
     /// Held by the write that measures. The writes behind it use its result.
     turn: tokio::sync::Mutex<()>,
 }
@@ -76,6 +78,7 @@ impl Drop for Reservation<'_> {
 impl QuotaGuard {
     pub(crate) fn new(replica: Arc<Replica>, quota: u64) -> Self {
         Self {
+            note: AlarmNote::read(replica.databases()),
             replica,
             quota,
             ledger: Mutex::default(),
@@ -96,6 +99,13 @@ impl QuotaGuard {
         &self,
         command: &Command,
     ) -> Result<Option<Reservation<'_>>, WriteError> {
+        if let Some(Body::Alarm(asked)) = &command.body
+            && (asked.action(), asked.alarm()) == (AlarmAction::Activate, AlarmType::Nospace)
+            && asked.member_id == self.own_alarm().member_id
+        {
+            // The alarm is the client's from now on.
+            Box::pin(self.note.set(None)).await;
+        }
         let grows = matches!(
             command.body,
             Some(Body::Put(_) | Body::Txn(_) | Body::LeaseGrant(_))
@@ -132,7 +142,7 @@ impl QuotaGuard {
             Some(reservation) => Ok(Some(reservation)),
             None => {
                 // The write is refused also if the alarm cannot be raised.
-                let _ = self.raise(&usage).await;
+                let _ = self.raise(&usage, bytes).await;
                 Err(WriteError::NoSpace)
             }
         }
@@ -165,7 +175,11 @@ impl QuotaGuard {
             let Some(usage) = self.measure_with(0).await else {
                 continue;
             };
-            if usage.bytes <= self.quota || self.raise(&usage).await.is_some() {
+            let settled = match usage.bytes > self.quota {
+                true => self.raise(&usage, 0).await,
+                false => self.end_alarm().await,
+            };
+            if settled.is_some() {
                 seen = applied;
             }
         }
@@ -187,25 +201,62 @@ impl QuotaGuard {
         Some(usage)
     }
 
-    /// Raises the alarm, unless it was raised at the measurement. `None` if the command failed.
-    async fn raise(&self, usage: &Usage) -> Option<()> {
-        let own = AlarmMember {
+    /// Ends the alarm if this node has raised it and has room. `None` if that has to be repeated.
+    async fn end_alarm(&self) -> Option<()> {
+        let Some(refused) = self.note.refused() else {
+            return Some(());
+        };
+        let needed = refused.saturating_add(self.quota / 10).min(self.quota);
+        // No write raises the alarm meanwhile, and the measurement shows one that was raised.
+        let _turn = self.turn.lock().await;
+        self.replica.read_index()?.pass().await.ok()?;
+        let usage = self.measure_with(needed).await?;
+        if usage.alarms.contains(&self.own_alarm()) {
+            if usage.bytes + needed > self.quota {
+                return Some(());
+            }
+            self.change_alarm(AlarmAction::Deactivate).await?;
+            tracing::info!(
+                in_use = usage.bytes,
+                "the database has room again: this node has ended its alarm"
+            );
+        }
+        self.note.set(None).await;
+        Some(())
+    }
+
+    fn own_alarm(&self) -> AlarmMember {
+        AlarmMember {
             member_id: self.replica.peers().identity().node.0,
             alarm: AlarmType::Nospace.into(),
+        }
+    }
+
+    async fn change_alarm(&self, action: AlarmAction) -> Option<()> {
+        let (AlarmMember { member_id, alarm }, action) = (self.own_alarm(), action.into());
+        let request = AlarmRequest {
+            action,
+            member_id,
+            alarm,
         };
-        if usage.alarms.contains(&own) {
+        self.replica
+            .command(Body::Alarm(request))
+            .await
+            .ok()
+            .map(drop)
+    }
+
+    /// Raises the alarm, unless it was raised at the measurement. `None` if the command failed.
+    async fn raise(&self, usage: &Usage, refused: u64) -> Option<()> {
+        if usage.alarms.contains(&self.own_alarm()) {
             return Some(());
         }
-        let alarm = AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id: own.member_id,
-            alarm: own.alarm,
-        };
-        self.replica.command(Body::Alarm(alarm)).await.ok()?;
+        self.note.set(Some(refused)).await;
+        self.change_alarm(AlarmAction::Activate).await?;
         tracing::error!(
             quota = self.quota,
             in_use = usage.bytes,
-            "the database has reached its quota: the cluster takes no writes. Raise --quota-backend-bytes, or delete, compact and defragment. Then end the alarm: etcdctl alarm disarm"
+            "the database has reached its quota: the cluster takes no writes. Delete keys and compact, or raise --quota-backend-bytes"
         );
         Some(())
     }

@@ -27,6 +27,8 @@ pub const STATE_DATABASE: &str = "state.db";
 pub const LOCK: &str = "lock";
 /// Space that is given back when the disk is full.
 pub const RESERVE: &str = "reserve";
+/// Says that the node has raised the alarm `NOSPACE` itself.
+pub const QUOTA_ALARM: &str = "quota-alarm";
 /// Written to measure how long an fsync takes.
 pub const PROBE: &str = "probe";
 /// Prefix of the subdirectories in which commands build new content.
@@ -92,6 +94,7 @@ pub fn is_ours(name: &str) -> bool {
         JOIN_ATTEMPT,
         LOCK,
         RESERVE,
+        QUOTA_ALARM,
         PROBE,
         STAGING,
         BEFORE_RECOVERY,
