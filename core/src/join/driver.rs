@@ -10,19 +10,16 @@ use zeroize::Zeroizing;
 use super::identity_files::IdentityFiles;
 use super::joiner::{Effect, Input, JoinFailure, Joiner, Wish};
 use super::line::JoinLine;
-use crate::ids::{ClusterId, Epoch, NodeId};
+use crate::ids::NodeId;
 use crate::membership::address::Address;
-use crate::membership::view::MemberView;
 use crate::proto::join::join_client::JoinClient;
-use crate::proto::join::{HelloReply, HelloRequest, SubmitRequest};
+use crate::proto::join::{HelloRequest, SubmitRequest};
 use crate::runtime::{self, Instant, Stream};
 use crate::tls::handshake::{Exporter, connect_as_stranger, explain};
-use crate::tls::name::public_key;
-use crate::tls::{KeyHash, PeerIdentity};
 use crate::transport::{Channel, ChannelOptions, Dial};
 
 /// The timeout from the first packet to the end of the handshake.
-const CONNECT: Duration = Duration::from_secs(3);
+pub(super) const CONNECT: Duration = Duration::from_secs(3);
 /// The timeout of one call. It includes the time to commit the admission.
 const CALL: Duration = Duration::from_secs(10);
 
@@ -58,86 +55,9 @@ pub async fn join(
     driver.run().await
 }
 
-/// Why a node does not belong to its cluster any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expulsion {
-    /// The node was removed.
-    Removed,
-    /// The cluster was recovered without the node. Holds the new epoch.
-    Recovered(Epoch),
-}
-
-/// Asks the members of a cluster whether `node` still belongs to it. Members refuse connections of
-/// a removed node, so the node asks without its certificate. `None` when no member reports an
-/// expulsion.
-pub async fn expulsion(view: &MemberView, node: NodeId) -> Option<Expulsion> {
-    let pins = pins(view);
-    for (member, address) in view.peer_addresses() {
-        // An operator acts on the response, so a spare-only member is not trusted with it.
-        if view.members[&member].spare_only {
-            continue;
-        }
-        match greet(&[address], view.cluster, &pins, node).await {
-            // A recovery removes the lost members too.
-            Some(hello) if hello.epoch > view.epoch.0 => {
-                return Some(Expulsion::Recovered(Epoch(hello.epoch)));
-            }
-            Some(hello) if hello.removed => return Some(Expulsion::Removed),
-            _ => {}
-        }
-    }
-    None
-}
-
-/// Whether a member of the cluster responds at one of these addresses.
-pub async fn responds(view: &MemberView, addresses: &[String]) -> bool {
-    let pins = pins(view);
-    let response = greet(addresses, view.cluster, &pins, NodeId(0));
-    response.await.is_some()
-}
-
-/// The hashes of the keys of the CAs that a view trusts.
-fn pins(view: &MemberView) -> Vec<KeyHash> {
-    let keys = view.trusted.iter().filter_map(|ca| public_key(ca).ok());
-    keys.map(|key| key.hash()).collect()
-}
-
-/// Whether the members named in a join line report that a node no longer belongs to them: the node
-/// was removed, or the cluster has a newer epoch. `false` when no member responds.
-pub async fn is_given_up(line: &JoinLine, identity: &PeerIdentity) -> bool {
-    let addresses: Vec<_> = line.addresses.iter().map(ToString::to_string).collect();
-    let hello = greet(&addresses, line.cluster, &line.pins, identity.node).await;
-    hello.is_some_and(|hello| hello.removed || hello.epoch > identity.epoch.0)
-}
-
-/// Says hello as a stranger and returns the reply of the first member that responds.
-async fn greet(
-    addresses: &[String],
-    cluster: ClusterId,
-    pins: &[KeyHash],
-    node: NodeId,
-) -> Option<HelloReply> {
-    for address in addresses {
-        let dialled = connect_as_stranger(address, cluster, pins.to_vec());
-        let Ok(Ok((stream, _))) = runtime::timeout(CONNECT, dialled).await else {
-            continue;
-        };
-        let mut request = tonic::Request::new(HelloRequest {
-            cluster: cluster.0,
-            node: node.0,
-            wall_ms: runtime::wall().millis(),
-        });
-        request.set_timeout(CONNECT);
-        if let Ok(hello) = client(stream).hello(request).await {
-            return Some(hello.into_inner());
-        }
-    }
-    None
-}
-
 type Client = JoinClient<Channel>;
 
-fn client(stream: TlsStream<Box<dyn Stream>>) -> Client {
+pub(super) fn client(stream: TlsStream<Box<dyn Stream>>) -> Client {
     let options = ChannelOptions {
         connect_timeout: CONNECT,
         call_timeout: CALL,

@@ -12,6 +12,7 @@
 //! | `signed_response.rs` | certificate and member view, which a relay cannot change |
 //! | `identity_files.rs` | what a join leaves on the disk |
 //! | `driver.rs` | carries the joiner's effects out over a runtime |
+//! | `standing.rs` | asks as a stranger whether a node was removed, or left out of a recovery |
 //! | `service.rs` | the service for strangers, which lets the leader decide |
 //!
 //! # The conversation
@@ -47,6 +48,7 @@ pub mod joiner;
 pub mod line;
 pub mod service;
 pub mod signed_response;
+pub mod standing;
 pub mod token;
 
 pub use line::{JoinLine, LineError};

@@ -40,6 +40,9 @@ impl Problem {
     /// Why the node does not write, if so.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
+        if let Some(epoch) = self.newer_epoch() {
+            return Some(format!("the cluster has gone on in epoch {epoch}"));
+        }
         let reason = self.reason.lock();
         let full = || self.is_full().then(|| DISK_FULL.to_owned());
         reason.clone().or_else(|| self.damage()).or_else(full)

@@ -1,19 +1,22 @@
 //! Notices that this node is cut off from its cluster, in one direction or both, and that the
 //! cluster went on without it.
 //!
-//! Members refuse a node that was removed or that belongs to an epoch before a recovery. So the
-//! node asks them as a stranger. Any member could lie in the response, so the node only reports it
-//! in `status` and in the log.
+//! A node that was removed ends, as one that has left does. A node of an epoch before a recovery
+//! ends Raft, so that old members form no second cluster. That lasts until its process ends: an
+//! operator can undo a mistaken recovery, and each start asks again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::join::driver::{Expulsion, expulsion};
+use crate::ids::NodeId;
+use crate::join::standing::{Expulsion, expulsion, greet_holders};
 use crate::membership::MemberView;
 use crate::membership::status::ReceivedStatus;
 use crate::node::context::NodeContext;
+use crate::node::members::member_changes::MemberChanges;
+use crate::node::members::role_transition::RoleTransition;
 use crate::node::members::status_board::StatusBoard;
 use crate::runtime::{self, watch};
 
@@ -25,36 +28,35 @@ const ROUND: Duration = Duration::from_secs(10);
 const ROUNDS_UNREACHED: u32 = 2;
 
 /// Checks the leader once a round, and searches for it while it does not respond.
-pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
+pub(crate) async fn run(
+    node: Arc<NodeContext>,
+    status: Arc<StatusBoard>,
+    role: Arc<RoleTransition>,
+    changes: Arc<MemberChanges>,
+) {
     let me = node.identity().node;
-    let (mut searching, mut unreached, mut reported) = (false, 0, None);
-    loop {
+    let (mut searching, mut unreached) = (false, 0);
+    let mut expelled = ask(&node.members.view(), me).await;
+    while expelled.is_none() {
         runtime::sleep(ROUND).await;
         // Raft may name a leader that has long stopped responding to this node.
         if let Ok(response) = status.status().await {
             if std::mem::take(&mut searching) {
                 tracing::info!("the leader was found");
             }
-            // A node with a stalled disk acknowledges nothing, although the leader reaches it.
+            // A node with a failed disk acknowledges nothing, although the leader reaches it.
             let is_unreached =
-                ReceivedStatus::parse(&response.json).is_lost(me) && !node.replica.disk_stalls();
+                ReceivedStatus::parse(&response.json).is_lost(me) && !has_own_problem(&node);
             unreached = count_unreached(&node, unreached, is_unreached);
             // The leader asks its lost members whether one of them was recovered alone.
             let names = status.lost();
             let mut lost = MemberView::clone(&node.members.view());
             lost.members.retain(|_, row| names.contains(&row.name));
-            if let Some(Expulsion::Recovered(epoch)) = expulsion(&lost, me).await {
-                let split = format!(
-                    "a lost member was recovered alone and is in epoch {epoch}, so there are two clusters with different data. Let clients \
-                     use only one of them. Stop the nodes of the other, move their data directories aside and join them anew"
-                );
-                report(&node, &mut reported, split);
-            } else if let Some(over) = reported.take_if(|_| lost.members.is_empty()) {
-                // A split lasts until the lost member is removed or comes back.
-                node.replica.problem().clear(&over);
+            if let found @ Some(Expulsion::Recovered(_)) = ask(&lost, me).await {
+                expelled = found;
             }
         } else if node.members.view().members.len() > 1 {
-            if !std::mem::replace(&mut searching, true) {
+            if !has_own_problem(&node) && !std::mem::replace(&mut searching, true) {
                 let places = places(&node);
                 tracing::warn!(
                     "no leader answers; this node looks for {places}. If all of them have moved, start this \
@@ -62,11 +64,27 @@ pub(crate) async fn run(node: Arc<NodeContext>, status: Arc<StatusBoard>) {
                 );
             }
             node.leader.search().await;
-            if let Some(expulsion) = expulsion(&node.members.view(), me).await {
-                report(&node, &mut reported, describe(expulsion));
-            }
+            expelled = ask(&node.members.view(), me).await;
         }
     }
+    if let Some(Expulsion::Recovered(epoch)) = expelled {
+        node.replica.problem().note_newer_epoch(epoch);
+        role.stop_raft().await;
+        tracing::error!(
+            "the cluster was recovered without this node, and is in epoch {epoch} now: this node takes no writes. See `quorate status`"
+        );
+    } else {
+        changes.note_removal();
+    }
+}
+
+/// Whether this node's disk explains its silence, so that the network must not be blamed.
+fn has_own_problem(node: &NodeContext) -> bool {
+    node.record.holds_log() && node.replica.avoids_disk()
+}
+
+async fn ask(view: &MemberView, me: NodeId) -> Option<Expulsion> {
+    expulsion(view, &greet_holders(view, me).await)
 }
 
 /// Counts the consecutive `rounds` in which the leader responded to this node and could not reach
@@ -102,20 +120,6 @@ pub(crate) async fn show_view_to_voters(node: Arc<NodeContext>, has_leader: watc
     }
 }
 
-/// Shows `why` in `status` in place of the `reported` problem, and logs it if it is new.
-fn report(node: &NodeContext, reported: &mut Option<String>, why: String) {
-    let problem = node.replica.problem();
-    let is_new = reported.as_ref() != Some(&why);
-    if is_new {
-        tracing::error!("{why}");
-    }
-    // Raft clears the problem when it restarts.
-    if is_new || problem.reason().is_none() {
-        problem.set(Some(why.clone()));
-    }
-    *reported = Some(why);
-}
-
 /// The members that hold data and the addresses at which this node dials them, as text.
 fn places(node: &NodeContext) -> String {
     let peers = node.replica.peers();
@@ -124,18 +128,4 @@ fn places(node: &NodeContext) -> String {
         format!("{} at {}", peers.name(member), addresses.join(" or "))
     });
     places.collect::<Vec<_>>().join(", ")
-}
-
-fn describe(expulsion: Expulsion) -> String {
-    let what = match expulsion {
-        Expulsion::Removed => "this node was removed from its cluster while it was away".to_owned(),
-        Expulsion::Recovered(epoch) => {
-            format!("the cluster was recovered without this node, and is in epoch {epoch} now")
-        }
-    };
-    format!(
-        "{what}. If `quorate status` on another node shows a leader, this machine has to join anew: \
-         stop the node, move its data directory aside, and run the line that `quorate add-node` \
-         prints there"
-    )
 }

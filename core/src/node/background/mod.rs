@@ -4,7 +4,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `announcer.rs` | brings this node's row of the member table up to date |
-//! | `leader_watch.rs` | probes while no leader responds; notices a removal, a recovery or a split |
+//! | `leader_watch.rs` | probes while no leader responds; notices a removal or a recovery |
 //! | `raft_keeper.rs` | starts Raft again after an error of the disk |
 
 mod announcer;
@@ -92,7 +92,12 @@ pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> 
         runtime::spawn(async move { client_port.keep_client_port().await }),
         runtime::spawn(async move { rotator.run().await }),
         runtime::spawn(async move { role.run().await }),
-        runtime::spawn(leader_watch::run(context(), Arc::clone(&node.status))),
+        runtime::spawn(leader_watch::run(
+            context(),
+            Arc::clone(&node.status),
+            Arc::clone(&node.role),
+            Arc::clone(&node.changes),
+        )),
         runtime::spawn(leader_watch::show_view_to_voters(
             context(),
             node.has_leader.clone(),

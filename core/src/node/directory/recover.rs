@@ -14,8 +14,8 @@
 //! subdirectory.
 //!
 //! Frames and certificates of the old epoch are refused from then on, in both directions. A
-//! recovery cannot stop an old majority that still runs somewhere from serving its own clients. The
-//! operator has to make sure that there is none.
+//! member of the old epoch stops writing when it reaches the recovered node. An old majority that
+//! does not reach it serves its own clients, so the operator has to make sure that there is none.
 
 use std::time::Duration;
 
@@ -31,10 +31,10 @@ use super::survivor::other_members;
 pub use super::survivor::{Extent, Heard, OtherMember, Survivor, judge};
 use crate::ids::{Epoch, Identity, LogIndex, NodeId, Revision};
 use crate::join::clock_skew::{check_clock, compare_clock};
-use crate::join::driver::responds;
 use crate::join::identity_files::{IdentityFiles, IdentityParts};
 use crate::join::joiner::Membership;
 use crate::join::line::KubernetesHint;
+use crate::join::standing::{Expulsion, Greeting, expulsion, greet_holders};
 use crate::join::{JoinLine, Token, bootstrap};
 use crate::membership::{MemberView, SharedView, addresses};
 use crate::node::error::NodeError;
@@ -137,6 +137,21 @@ pub enum RecoverError {
         /// Other voters that answer.
         responding: usize,
     },
+    /// The cluster has removed this node.
+    #[error(
+        "the cluster lives and has removed this node, so a recovery would make a second cluster. Move this directory aside, and join anew"
+    )]
+    Removed,
+    /// Another survivor was recovered. Contains the new epoch.
+    #[error(
+        "the cluster was recovered elsewhere and runs in epoch {0}, so a recovery would make a second cluster. Move this directory aside, and join anew"
+    )]
+    Superseded(Epoch),
+    /// A member runs and does not tell this node its position. Contains its name.
+    #[error(
+        "a node runs at the address of {0} and refuses this one, so the cluster may live without it. If `quorate status` there shows a leader, move this directory aside and join anew. Otherwise stop that node first"
+    )]
+    Refused(String),
     /// Entries between state and log are lost.
     #[error(
         "the state ends with log entry {applied}, but the log begins after entry {purged}: the entries between them are lost here, \
@@ -255,7 +270,7 @@ impl StoppedNode {
             can_return: found.is_some() && log.is_whole() && record.unfit.is_none(),
             record,
             extent,
-            revision: state.revision().0,
+            revision: log.revision(&mut state)?.0,
             holds_signer: authority.is_some(),
             others,
         };
@@ -280,14 +295,21 @@ impl StoppedNode {
         &self.survivor
     }
 
+    /// The damage of the log and what a recovery drops because of it, for people.
+    #[must_use]
+    pub fn loss(&self) -> Option<String> {
+        self.log.loss(self.survivor.extent)
+    }
+
     /// Asks the other members, as far as they run and can be reached.
     ///
     /// # Errors
-    /// When this node's certificate cannot be used.
+    /// When this node's certificate cannot be used, or a member refuses this node.
     pub fn ask_others(&mut self) -> BoxFuture<'_, Result<Vec<Heard>, RecoverError>> {
         Box::pin(async move {
+            let running = self.ask_as_stranger().await?;
             let Some(credentials) = self.credentials.clone() else {
-                return Ok(self.ask_as_stranger().await);
+                return Ok(running);
             };
             let view = SharedView::new(self.view.clone());
             let tls = NodeTls::new(credentials, view.clone())?;
@@ -310,24 +332,31 @@ impl StoppedNode {
                 Some((heard, WallTime::from_millis(report.wall_ms)))
             });
             let responses = join_all(asked).await.into_iter().flatten();
-            let (heard, clocks) = responses.unzip();
+            let (heard, clocks): (Vec<Heard>, _) = responses.unzip();
+            let refuses = |runs: &&Heard| heard.iter().all(|heard| heard.node != runs.node);
+            if let Some(member) = running.iter().find(refuses) {
+                return Err(RecoverError::Refused(self.view.name(member.node)));
+            }
             self.clocks = clocks;
             Ok(heard)
         })
     }
 
     /// Finds out which members run. Without credentials this node learns no more of them.
-    async fn ask_as_stranger(&self) -> Vec<Heard> {
-        let me = self.survivor.record.identity.node;
-        let others = self.view.members.iter().filter(|(node, _)| **node != me);
-        let asked = others.map(|(node, row)| async move {
-            let runs = responds(&self.view, &row.peer_addresses).await;
-            runs.then_some(Heard {
-                node: *node,
-                extent: None,
-            })
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+    async fn ask_as_stranger(&self) -> Result<Vec<Heard>, RecoverError> {
+        let greetings = greet_holders(&self.view, self.survivor.record.identity.node).await;
+        match expulsion(&self.view, &greetings) {
+            Some(Expulsion::Removed) => return Err(RecoverError::Removed),
+            Some(Expulsion::Recovered(epoch)) => return Err(RecoverError::Superseded(epoch)),
+            None => {}
+        }
+        let heard = greetings
+            .into_iter()
+            .map(|(node, greeting)| match greeting {
+                Greeting::Node { .. } => Ok(Heard { node, extent: None }),
+                Greeting::Untrusted => Err(RecoverError::Refused(self.view.name(node))),
+            });
+        heard.collect()
     }
 
     /// Returns this machine's time, by which the new certificate and the join line expire.

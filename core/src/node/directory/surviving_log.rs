@@ -5,7 +5,7 @@
 
 use super::recover::RecoverError;
 use super::survivor::Extent;
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, Revision};
 use crate::proto::store;
 use crate::raft::convert;
 use crate::raft::log::segments::{Inspection, SegmentReader};
@@ -79,6 +79,45 @@ impl SurvivingLog {
             batch.commit(Durability::Lazy)?;
             Ok(())
         })
+    }
+
+    /// The revision that `state` reaches with every readable entry. The state is left as it is.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub(crate) fn revision(&self, state: &mut State) -> Result<Revision, StateError> {
+        let applied = state.applied().log_id;
+        let mut batch = state.begin()?;
+        // An entry that fails is reported when it is applied for good.
+        let _ = self.read_behind(applied, |page| {
+            Ok(page
+                .into_iter()
+                .try_for_each(|entry| apply(&mut batch, entry))?)
+        });
+        Ok(batch.revision())
+    }
+
+    /// The damage, and what is dropped behind the entry `kept`, for people. `None` for a whole log.
+    pub(crate) fn loss(&self, kept: Extent) -> Option<String> {
+        let damage = match self.0.damage.as_ref()? {
+            DatabaseError::Corrupt { file, detail } => format!("{file}: {detail}"),
+            DatabaseError::Missing { file } => format!("{file} is missing"),
+            other => other.to_string(),
+        };
+        let known = self
+            .0
+            .contents
+            .last
+            .map_or(0, |id| id.index)
+            .max(self.committed().0);
+        let behind = match known.saturating_sub(kept.index) {
+            0 => "It is unknown whether entries followed; if so, they are lost".to_owned(),
+            count => format!("At least {count} later entries are lost"),
+        };
+        Some(format!(
+            "The log is damaged ({damage}). A recovery keeps the entries up to {}. {behind}, acknowledged writes among them.",
+            kept.index
+        ))
     }
 
     /// The last entry that is known to be committed.

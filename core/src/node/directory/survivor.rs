@@ -27,7 +27,7 @@ pub struct Survivor {
     pub can_return: bool,
     /// How far its log goes.
     pub extent: Extent,
-    /// The revision of its applied state.
+    /// The revision of its state with every entry that can be read.
     pub revision: i64,
     /// Whether it holds the cluster's signing key.
     pub holds_signer: bool,

@@ -21,7 +21,7 @@ use crate::proto::admin::{Done, RemoveNodeRequest};
 use crate::proto::join::Description;
 use crate::proto::store::command::Body;
 use crate::proto::store::{Member, MemberUpdate};
-use crate::runtime;
+use crate::runtime::{self, watch};
 
 /// How long a removal may take. A standby that votes instead has to be stable for ten seconds
 /// first.
@@ -43,6 +43,8 @@ pub(crate) struct MemberChanges {
     row_changes: tokio::sync::Mutex<()>,
     /// The rate of changes of each spare-only member.
     gates: Mutex<BTreeMap<NodeId, TokenBucket>>,
+    /// Set when the voters say that this node was removed while it was away.
+    was_removed: watch::Sender<bool>,
 }
 
 impl MemberChanges {
@@ -51,6 +53,7 @@ impl MemberChanges {
             failure_domain: Mutex::new(node.config.failure_domain.clone()),
             row_changes: tokio::sync::Mutex::new(()),
             gates: Mutex::default(),
+            was_removed: watch::channel(false).0,
             node,
             status,
         }
@@ -145,8 +148,19 @@ impl MemberChanges {
         let me = self.node.identity().node;
         let removed = |view: &Arc<MemberView>| view.tombstones.contains_key(&me);
         let mut views = self.node.replica.peers().shared_view().subscribe();
-        // An error would mean that the view was dropped, but this node holds the view itself.
-        let _ = views.wait_for(removed).await;
+        let mut was_removed = self.was_removed.subscribe();
+        // An error would mean that a sender was dropped, but this node holds both.
+        tokio::select! {
+            biased;
+            _ = views.wait_for(removed) => {}
+            _ = was_removed.wait_for(|was_removed| *was_removed) => {}
+        }
+    }
+
+    /// Notes a removal of which no member view can tell this node any more.
+    pub(crate) fn note_removal(&self) {
+        self.was_removed
+            .send_if_modified(|known| !std::mem::replace(known, true));
     }
 
     /// Changes this node's row of the member table, through the leader.

@@ -85,6 +85,12 @@ impl RoleTransition {
             || self.replica.raft().is_some()
     }
 
+    /// Ends Raft, also an instance that is just being started.
+    pub(crate) async fn stop_raft(&self) {
+        let _databases = self.databases.lock().await;
+        self.replica.stop().await;
+    }
+
     /// Takes flawed databases out of use. [`Self::run`] replaces them.
     pub(crate) async fn suspend(&self, flaw: Flaw) {
         let _databases = self.databases.lock().await;

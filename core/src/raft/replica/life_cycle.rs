@@ -26,6 +26,9 @@ impl Replica {
     /// # Errors
     /// When a store cannot be used or Raft refuses it; see [`StartError`].
     pub async fn start(self: &Arc<Self>, stores: Stores) -> Result<(), StartError> {
+        if self.problem.newer_epoch().is_some() {
+            return Err(StartError::raft("the cluster is in a newer epoch"));
+        }
         let node = self.peers.identity().node;
         self.release().await;
         let OpenStores {

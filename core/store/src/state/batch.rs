@@ -190,6 +190,12 @@ impl<'s> Batch<'s> {
         Roster::read(self.connection, self.counters)
     }
 
+    /// The revision after the entries so far.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        Revision(self.counters.revision)
+    }
+
     /// The SQL database of this name, with the entries of this batch.
     pub fn sql_database(&self, name: &str) -> Result<Option<SqlDatabase>, StateError> {
         Ok(quorate_sql::store::database(self.connection, name)?)

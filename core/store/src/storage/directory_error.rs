@@ -162,7 +162,7 @@ pub enum DirectoryError {
     },
     /// The directory's node has left its cluster.
     #[error(
-        "{directory}: node {name} has left its cluster and keeps a copy of its data here. To join a \
+        "{directory}: node {name} has left its cluster or was removed, and keeps a copy of its data here. To join a \
          cluster, name another directory, or move this one aside"
     )]
     Left {

@@ -10,7 +10,7 @@ use quorate::node::recover::{
     Extent, Heard, OtherMember, RecoverError, StoppedNode, Survivor, judge,
 };
 use quorate::runtime;
-use quorate::storage::data_dir::Directory;
+use quorate::storage::data_dir::{Directory, Unfit};
 use quorate::storage::file_names::LogFile;
 use quorate::storage::staging::before_recovery;
 use std::fs;
@@ -32,8 +32,9 @@ revision jumps to the time in microseconds since 1970, and everything before is 
 watchers list again. The command prints the line with which the others come back, when their data \
 directories have been moved aside.
 
-Acknowledged writes that never reached this node are lost. An old majority that still runs \
-somewhere keeps serving its own clients, so make sure that the others are down. They can never \
+Acknowledged writes that never reached this node are lost. So are those behind damage in \
+its log: the command names the damage, and then needs --accept-loss. An old majority that does not \
+reach this node keeps serving its own clients, so make sure that the others are down. They can never \
 mix with the new cluster.";
 
 /// `quorate recover`
@@ -57,6 +58,10 @@ pub(crate) struct Arguments {
     /// client has seen.
     #[arg(long, value_name = "N")]
     revision: Option<i64>,
+    /// Recover although the log is damaged. The entries behind the damage are dropped.
+    #[arg(long)]
+    accept_loss: bool,
+
     /// Recover now. Without this flag nothing is changed.
     #[arg(long)]
     yes: bool,
@@ -78,6 +83,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         let mut stopped = stopped.map_err(refusal)?;
         let heard = stopped.ask_others().await.map_err(refusal)?;
         show(stopped.survivor(), &heard, &arguments.other, data_dir);
+        let loss = stopped.loss();
+        if let Some(loss) = &loss {
+            say!(
+                "\nWARNING: {loss} Another survivor, a backup or a repair of the disk may have more."
+            );
+        }
+        if let Some(unfit) = stopped.survivor().record.unfit {
+            say!("\nWARNING: {}", warning(unfit));
+        }
         let now = stopped.check_clock().map_err(refusal)?;
         let others = arguments.other.iter();
         let others: Vec<_> = others
@@ -90,9 +104,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         if !arguments.yes {
             say!("\nThis machine's clock shows {now}. If that is wrong, set it first.");
             say!(
-                "Nothing was changed. To recover with this copy, run the same command with --yes."
+                "Nothing was changed. To recover with this copy, run the same command with --yes{}.",
+                if loss.is_some() { " --accept-loss" } else { "" }
             );
             return Ok(());
+        }
+        if loss.is_some() && !arguments.accept_loss {
+            let why = "the log is damaged, and nothing was changed. To drop what is behind the damage, add --accept-loss";
+            return Err(Failure::new(Exit::Refused, why));
         }
         let recovered = stopped.recover(chosen).map_err(refusal)?;
         let kept = before_recovery(data_dir, recovered.epoch);
@@ -121,12 +140,24 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             );
         }
         say!(
-            "Start it with `quorate start --existing`. Then, on each of the others, move the data directory aside and run:\n"
+            "Start its service, or run `quorate start --existing`. Then, on each of the others, move the data directory aside and run:\n"
         );
         say!("quorate join {}", recovered.line.encode());
         say!("\nThe line is good until {}.", recovered.expires);
         Ok(())
     })
+}
+
+/// What a recovery from a directory with this mark costs.
+fn warning(unfit: Unfit) -> &'static str {
+    match unfit {
+        Unfit::Outdated => {
+            "This directory is marked as unfit: it was put back to an older state. The writes since then are lost if you recover here."
+        }
+        Unfit::Diverged => {
+            "This directory is marked as unfit: it differs from the other members. The writes that only they have are lost if you recover here."
+        }
+    }
 }
 
 fn show(survivor: &Survivor, heard: &[Heard], given: &[Other], data_dir: &Path) {
@@ -225,6 +256,9 @@ fn other(typed: &str) -> Result<Other, String> {
 fn refusal(error: RecoverError) -> Failure {
     let exit = match &error {
         RecoverError::Older { .. }
+        | RecoverError::Removed
+        | RecoverError::Superseded(_)
+        | RecoverError::Refused(_)
         | RecoverError::Unknown(_)
         | RecoverError::Nameless(_)
         | RecoverError::Alive { .. }
