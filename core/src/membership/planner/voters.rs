@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::Planner;
 use crate::membership::assessment::AssessedMember;
 use crate::membership::plan::{Reason, Step, Why};
-use crate::membership::role::{Role, Signer};
+use crate::membership::role::{Duty, Role, Signer};
 
 impl Planner<'_> {
     /// Removes a vote when there are more voters than wanted. If one voter is wanted, up to three
@@ -59,6 +59,19 @@ impl Planner<'_> {
         }
         if self.voters.len() < self.target {
             self.note_why_no_standby_can_vote();
+            // A node that has just joined has not responded as a standby yet.
+            let mut members = self.assessment.members();
+            let coming = members.find(|member| {
+                member.role != Role::Voter
+                    && member.duty == Duty::Any
+                    && !member.is_lost()
+                    && !member.may_vote_in.is_zero()
+            });
+            self.notes.extend(coming.map(|member| Reason::Stabilising {
+                node: member.id,
+                remaining: member.may_vote_in,
+                flaps: member.flaps,
+            }));
             let (have, want) = (self.voters.len(), self.target);
             self.notes.push(Reason::TooFewNodes {
                 role: Role::Voter,

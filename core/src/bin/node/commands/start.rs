@@ -9,7 +9,7 @@ use crate::kubernetes::{Checked, Joining, configure};
 use crate::machine::systemd::Systemd;
 use crate::machine::{fd_limit, file_modes, installed, log, own_address};
 use crate::print::{self, say};
-use crate::settings::config::Config;
+use crate::settings::config::{Config, DEFAULT_DATA_DIR};
 use crate::settings::{LogFormat, Settings};
 use clap::Args;
 use quorate::join::driver::JoinError;
@@ -20,7 +20,7 @@ use quorate::node::config::NodeConfig;
 use quorate::node::{self, CLIENT_SCANS, Node, NodeError, Wipe};
 use quorate::proto::join::RoleWanted;
 use quorate::raft::stores::StartError;
-use quorate::storage::data_dir::{Beginning, DirectoryError};
+use quorate::storage::data_dir::{Beginning, Directory, DirectoryError};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -136,10 +136,24 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
         (_, true) => Beginning::Existing,
         _ => Beginning::Usual,
     };
-    let (config, kubernetes) = configure(arguments.file.complete(arguments.settings)?, None)?;
-    run(config, kubernetes, arguments.prepare, async move |config| {
-        Node::start(config, beginning).await
-    })
+    let mut data_dir = arguments.settings.data_dir.clone();
+    let outcome = arguments
+        .file
+        .complete(arguments.settings)
+        .and_then(|settings| {
+            data_dir.clone_from(&settings.data_dir);
+            let (config, kubernetes) = configure(settings, None)?;
+            run(config, kubernetes, arguments.prepare, async move |config| {
+                Node::start(config, beginning).await
+            })
+        });
+    if let Err(failure) = &outcome
+        && !arguments.bootstrap
+    {
+        let data_dir = data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into());
+        admin::last_failure::keep(&data_dir, Some(failure));
+    }
+    outcome
 }
 
 /// `quorate join`
@@ -173,13 +187,18 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
             "Contacting cluster at {}",
             members.collect::<Vec<_>>().join(", ")
         );
+        let directory = Directory::new(quorate::runtime::disk(), config.data_dir.clone());
+        let before = directory.look(Beginning::Existing).ok().flatten();
         let joined = node::join(&config, line, role, wipe, arguments.timeout);
         let identity = joined.await?;
-        say!(
-            "Joined cluster {} as node {}.",
-            identity.cluster,
-            identity.node
-        );
+        let (cluster, node) = (identity.cluster, identity.node);
+        if before.is_some_and(|record| record.identity == identity) {
+            say!(
+                "This is node {node} of cluster {cluster} already. It starts with the data that it has."
+            );
+        } else {
+            say!("Joined cluster {cluster} as node {node}.");
+        }
         Node::start(config, Beginning::Existing).await
     })
 }
@@ -235,7 +254,7 @@ fn run<F>(
 where
     F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
 {
-    let is_read_by_people = config.log.format == LogFormat::Text;
+    let is_read_by_people = config.log.format == LogFormat::Text && !installed::is_service();
     log::begin(config.log);
     let connections = &mut config.node.max_client_connections;
     *connections = fd_limit::room_for(*connections, config.node.sql.listen.is_some());
@@ -275,6 +294,7 @@ where
         let kubernetes = kubernetes.transpose()?;
         node.handle().show_command(installed::command());
         admin::serve(&data_dir, node.handle())?;
+        admin::last_failure::keep(&data_dir, None);
         let (client, peer) = (node.client_address(), node.peer_address());
         tracing::info!(node = %node.identity().node, name, client, peer, "serving");
         let systemd = Systemd::ready();

@@ -14,3 +14,8 @@ pub(crate) fn command() -> String {
 pub(crate) fn in_text(text: &str) -> String {
     for_command(text, &command())
 }
+
+/// Whether this process belongs to an installed service.
+pub(crate) fn is_service() -> bool {
+    command() != "quorate"
+}

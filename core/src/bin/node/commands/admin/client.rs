@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use quorate::proto::admin::admin_client::AdminClient;
 use quorate::runtime::Stream;
+use quorate::storage::file_names::IDENTITY;
 use quorate::transport::{Channel, ChannelOptions, Dial};
 use tokio::net::UnixStream;
 
+use super::last_failure;
 use super::path::SocketPath;
 use crate::exit::{Exit, Failure};
+use crate::machine::installed;
 
 /// The timeout of a response. It is longer than any request that the cluster has to commit,
 /// removals included.
@@ -62,12 +65,22 @@ fn absent(data_dir: &Path, error: &io::Error) -> Failure {
         _ => Exit::Unreachable,
     };
     let directory = data_dir.display();
-    Failure::new(
-        exit,
-        format!(
+    let message = match last_failure::read(data_dir) {
+        Some(why) => format!("no node runs on {directory}. Its last start failed: {why}"),
+        None if installed::is_service() && exit == Exit::Unreachable => {
+            let hint = match data_dir.join(IDENTITY).exists() {
+                true => "`journalctl -u 'quorate*'` says why the service does not run",
+                false => {
+                    "The directory holds no node. Is the volume mounted, and has this machine joined a cluster?"
+                }
+            };
+            format!("no node runs on {directory}. {hint}")
+        }
+        None => format!(
             "no node runs on {directory}, or it is not yours: {error}. Name its directory with --data-dir"
         ),
-    )
+    };
+    Failure::new(exit, message)
 }
 
 /// Runs one conversation with the node whose data is in `data_dir`.
