@@ -209,7 +209,8 @@ impl Node {
             client_port,
             Arc::new(peer_port),
         );
-        let keeper = RaftKeeper {
+        let mut keeper = RaftKeeper {
+            failed_start: None.into(),
             replica: Arc::clone(handle.replica()),
             record: Arc::clone(&handle.context.record),
             role: Arc::clone(&handle.role),
@@ -217,6 +218,10 @@ impl Node {
         };
         if let Some(flaw) = keeper.record.flaw() {
             keeper.role.suspend(flaw).await;
+        } else if let Err(error) = &opened
+            && keeper.waits_for_room(error)
+        {
+            keeper.failed_start = Some(error.to_string()).into();
         } else if let Err(error) = opened
             && let Err(error) = keeper.survive(error).await
         {

@@ -4,6 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::event::Event;
 use crate::node::directory::node_record::RecordFile;
 use crate::node::discovery::peer_port::PeerPort;
@@ -21,6 +23,8 @@ pub(crate) struct RaftKeeper {
     pub(crate) record: Arc<RecordFile>,
     pub(crate) role: Arc<RoleTransition>,
     pub(crate) peer_port: Arc<PeerPort>,
+    /// Why the first start of Raft has failed, until the keeper tries again.
+    pub(crate) failed_start: Mutex<Option<String>>,
 }
 
 impl RaftKeeper {
@@ -32,6 +36,14 @@ impl RaftKeeper {
                 return error;
             }
         }
+    }
+
+    /// Whether the node should forward until its full disk lets Raft start, and not end on `error`.
+    pub(crate) fn waits_for_room(&self, error: &StartError) -> bool {
+        self.replica.problem().is_full()
+            && self.replica.peers().view().voters().len() > 1
+            && !error.is_final()
+            && self.role.repair.flaw_of(error).is_none()
     }
 
     /// Begins the repair that `error` asks for.
@@ -88,7 +100,8 @@ impl RaftKeeper {
             if !self.record.holds_log() {
                 continue;
             }
-            if let Some(reason) = replica.ended() {
+            let failed_start = self.failed_start.lock().take();
+            if let Some(reason) = failed_start.or_else(|| replica.ended()) {
                 self.run_again(reason).await?;
             }
             let deadline = runtime::now() + replica.rollback_check().timeout() * 2;

@@ -30,7 +30,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             match defragmenter.run().await {
                 Ok(()) => _ = failure.ends(),
                 Err(error) if failure.begins(&error) => {
-                    tracing::warn!(%error, "the databases could not be made smaller")
+                    tracing::warn!(%error, "the databases could not be made smaller");
                 }
                 Err(_) => {}
             }

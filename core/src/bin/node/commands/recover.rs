@@ -154,6 +154,9 @@ fn warning(unfit: Unfit) -> &'static str {
         Unfit::Outdated => {
             "This directory is marked as unfit: it was put back to an older state. The writes since then are lost if you recover here."
         }
+        Unfit::SecondCopy => {
+            "This directory is marked as unfit: it is a second copy of a member. The writes since it was copied are lost if you recover here."
+        }
         Unfit::Diverged => {
             "This directory is marked as unfit: it differs from the other members. The writes that only they have are lost if you recover here."
         }
