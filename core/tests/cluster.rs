@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use prost::Message as _;
 use quorate::etcd::MAX_REQUEST_BYTES;
 use quorate::ids::Epoch;
-use quorate::join::driver::expulsion;
+use quorate::join::standing::{Expulsion, Greeting, expulsion, greet_holders};
 use quorate::membership::MemberView;
 use quorate::node::config::NodeConfig;
 use quorate::node::{Invitation, Node, Wipe, join};
@@ -819,7 +819,37 @@ async fn a_worker_is_not_asked_whether_the_cluster_went_on_without_a_node() {
         // Both name a later epoch than this one.
         view.epoch = Epoch(0);
         view.members.retain(|id, _| *id == asked.identity().node);
-        let said = expulsion(&view, voter.identity().node).await;
+        let said = expulsion(&view, &greet_holders(&view, quorate::ids::NodeId(1)).await);
         assert_eq!(said.is_some(), is_believed);
+    }
+}
+
+#[tokio::test]
+async fn only_a_voter_with_its_own_key_is_believed_about_a_removal() {
+    let directory = tempfile::tempdir().unwrap();
+    let (voter, worker) = with_worker(directory.path()).await;
+    let [voter_id, worker_id] = [&voter, &worker].map(|node| {
+        quorate::tls::PeerIdentity::from_certificate(&node.replica().peers().tls().certificate())
+            .unwrap()
+    });
+    let mut forged = worker_id;
+    forged.node = voter_id.node;
+    for (identity, expected) in [
+        (voter_id, Some(Expulsion::Removed)),
+        (worker_id, None),
+        (forged, None),
+    ] {
+        // Each of them responds at the voter's address.
+        let greetings = [(
+            voter_id.node,
+            Greeting::Node {
+                identity,
+                removed: Some(true),
+            },
+        )];
+        assert_eq!(
+            expulsion(&voter.handle().newest_view(), &greetings.into()),
+            expected
+        );
     }
 }

@@ -36,7 +36,7 @@ fn put(number: i64) -> PutRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_quota_stops_writes_until_delete_compact_defragment_and_disarm() {
+async fn the_quota_stops_writes_until_delete_and_compact_and_a_clients_alarm_stays() {
     let parent = tempfile::tempdir().unwrap();
     let node = started(NodeConfig {
         quota_bytes: Some(4 << 20),
@@ -66,6 +66,25 @@ async fn the_quota_stops_writes_until_delete_compact_defragment_and_disarm() {
     };
     kv.compact(compaction).await.unwrap();
     let mut maintenance = MaintenanceClient::new(channel(node.client_address()));
+    let state = || {
+        node.replica()
+            .committed()
+            .unwrap()
+            .with(quorate::state::Reader::size)
+            .unwrap()
+    };
+    until("the free pages go back", || {
+        state().0 < 256 << 10 && !parent.path().join("a/quota-alarm").exists()
+    })
+    .await;
+    kv.put(put(0)).await.unwrap();
+    let raise = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: node.identity().node.0,
+        alarm: AlarmType::Nospace.into(),
+    };
+    maintenance.alarm(raise).await.unwrap();
+    quorate::runtime::sleep(Duration::from_secs(3)).await;
     maintenance.defragment(DefragmentRequest {}).await.unwrap();
     let status = maintenance
         .status(StatusRequest {})
@@ -77,8 +96,7 @@ async fn the_quota_stops_writes_until_delete_compact_defragment_and_disarm() {
     assert!(status.errors[0].contains("NOSPACE"), "{status:?}");
     let end = AlarmRequest {
         action: AlarmAction::Deactivate.into(),
-        member_id: node.identity().node.0,
-        alarm: AlarmType::Nospace.into(),
+        ..raise
     };
     maintenance.alarm(end).await.unwrap();
     for number in 0..60 {

@@ -185,6 +185,10 @@ pub(crate) async fn a_nearly_full_disk_stops_writes_and_only_until_there_is_room
     assert_eq!(refused.unwrap().message(), NO_SPACE);
     assert_eq!(get(&kv, "before").await.unwrap().unwrap(), "kept");
     assert!(place.said().contains("nearly full"), "{}", place.said());
+    assert!(
+        filler.with_file_name("data/reserve").exists(),
+        "no write has needed it"
+    );
     fs::remove_file(filler).unwrap();
     eventually("writes are taken again", async || {
         put(&kv, "after", b"kept".to_vec()).await.is_ok()

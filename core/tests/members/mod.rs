@@ -188,12 +188,16 @@ fn a_member_leaves_and_a_dead_one_is_forced_out() {
         .ask(stays, &["remove-node", stays])
         .refused(REFUSED, "only member");
     assert_eq!(get(&world, stays, "key").as_deref(), Some("kept"));
-    // The removed node tries to come back and is refused.
-    world.start(goes, &["start", "--existing"]);
-    eventually("it is told why", || {
-        let said = world.ask(goes, &["status"]);
-        said.code == Some(NO_QUORUM) && said.out.contains("was removed")
-    });
+    world
+        .ask(goes, &["recover", "--lost", stays, "--yes"])
+        .refused(REFUSED, "has removed this node");
+    // The removed node tries to come back, is refused, and ends as one that has left.
+    for code in [0, 9] {
+        let start = world.command(goes, &["start", "--existing"]);
+        world.spawn(goes, start);
+        assert_eq!(world.ends(goes), Some(code));
+        assert!(world.logged(goes, &["was removed"]) > 0);
+    }
     let turned_away = ["handshake rejected", "was removed from the cluster"];
     eventually("the member says so", || {
         world.logged(stays, &turned_away) > 0
@@ -315,22 +319,58 @@ fn one_survivor_of_three_goes_on_and_the_old_epoch_stays_out() {
         let status = world.ask("b", &["status"]).out;
         status.contains("was recovered without this node")
     });
-    assert_eq!(world.logged("b", &["was recovered without this node"]), 1);
+    eventually("it logs that once", || {
+        world.logged("b", &["was recovered without this node"]) == 1
+    });
     let refused = ["handshake rejected", "of an epoch before a recovery"];
     assert_eq!(world.logged("c", &refused), 1);
-    // With the other old voter it has a quorum, and the cluster is split.
+    // The two old voters would be a quorum, and form no second cluster.
     world.start("a", &["start", "--existing"]);
-    world.until("a", "it says that there are two clusters", |status| {
-        status["nodes"]
-            .to_string()
-            .contains("there are two clusters")
-    });
+    for name in ["a", "b"] {
+        world.until(name, "it has stopped", |status| {
+            status["findings"][0]["kind"] == "old_epoch"
+        });
+    }
+    for name in ["a", "b"] {
+        let put = settings::call(&world, name, "kv/put", &serde_json::json!({"key": "MA=="}));
+        assert_eq!(put["message"], "etcdserver: server stopped");
+    }
     world.kill("a");
     world.kill("b");
+    world
+        .ask("a", &["recover", "--lost", "b", "--lost", "c"])
+        .refused(REFUSED, "recovered elsewhere");
     // As a new member the node is accepted.
     world.start("b", &["join", line, "--wipe"]);
     world.until("c", "it is back", |status| {
         node(status, "b")["role"] == "standby"
     });
     assert_eq!(get(&world, "b", "key").as_deref(), Some("after"));
+}
+
+#[test]
+fn recover_names_the_damage_of_the_log_and_needs_a_flag_to_drop_entries() {
+    let mut world = World::cluster(&["a"]);
+    (0..10).for_each(|_| put(&world, "a", "key", "value"));
+    world.kill("a");
+    let whole = world.ask("a", &["recover"]).done();
+    assert!(
+        whole.contains("revision 11,") && !whole.contains("WARNING"),
+        "{whole}"
+    );
+    let segment = fs::File::options()
+        .write(true)
+        .open(world.path("a").join("log.00000001.wal"));
+    segment.unwrap().set_len(10 * 4096).unwrap();
+    let cut = world.ask("a", &["recover"]).done();
+    assert!(
+        cut.contains("it was cut to") && cut.contains("--yes --accept-loss"),
+        "{cut}"
+    );
+    world
+        .ask("a", &["recover", "--yes"])
+        .refused(REFUSED, "--accept-loss");
+    world
+        .ask("a", &["recover", "--yes", "--accept-loss"])
+        .done();
 }

@@ -36,7 +36,7 @@ fn open(
     response
 }
 
-fn call(world: &World, name: &str, path: &str, body: &Value) -> Value {
+pub(super) fn call(world: &World, name: &str, path: &str, body: &Value) -> Value {
     serde_json::from_reader(open(world, name, &format!("/v3/{path}"), "1.0", body)).unwrap()
 }
 
@@ -197,4 +197,90 @@ fn refusals_name_the_cause_and_what_to_use_instead() {
     world
         .ask("a", &["restore", "."])
         .refused(1, "is a directory");
+}
+
+#[test]
+fn a_larger_quota_ends_the_alarm_of_an_earlier_run() {
+    let mut world = World::new();
+    world.start("a", &["start", "--quota-backend-bytes=1000000"]);
+    world.ask("a", &["status", "--wait-ready"]).done();
+    call(&world, "a", "kv/put", &put(0, 1_000_000));
+    world.ask("a", &["status"]).refused(8, "an alarm is raised");
+    world.stop("a");
+    world.start("a", &["start", "--quota-backend-bytes=2000000"]);
+    world.ask("a", &["status", "--wait-ready"]).done();
+}
+
+#[test]
+fn every_command_about_members_keys_and_rights_passes_on_a_full_disk() {
+    // No disk has so much room.
+    const FULL: &str = "--min-free-mib=1000000000";
+    let mut world = World::cluster(&["a"]);
+    world.ask("a", &["sql", "create", "shop"]).done();
+    world.stop("a");
+    world.start("a", &["start", FULL]);
+    world.until("a", "the disk is full", |status| {
+        status["availability"] == "read_only"
+    });
+    world.join("b", "a", &["--role", "spare"]);
+    world.join("c", "a", &["--role", "spare"]);
+    world.kill("c");
+    let token: Value =
+        serde_json::from_str(&world.ask("a", &["add-node", "-o", "json"]).done()).unwrap();
+    let revoke = format!("token revoke {}", token["token_id"].as_str().unwrap());
+    let issue = format!("client-cert thief --out {}", world.path("out").display());
+    let lines = [
+        &revoke,
+        &issue,
+        "client-cert revoke thief",
+        "remove-node c --force",
+        "rotate-ca --now",
+        "set-failure-domain cellar",
+        "auth disable",
+        "sql token shop",
+        "sql drop shop",
+    ];
+    for line in lines {
+        world.ask("a", &line.split(' ').collect::<Vec<_>>()).done();
+    }
+    world.ask("b", &["leave"]).done();
+    let permission = json!({"name": "r", "perm": {"key": "MA=="}});
+    for (path, request) in [
+        ("user/add", json!({"name": "u", "password": "old"})),
+        ("user/changepw", json!({"name": "u", "password": "new"})),
+        ("role/add", json!({"name": "r"})),
+        ("role/grant", permission),
+        ("user/grant", json!({"user": "u", "role": "r"})),
+        ("user/revoke", json!({"name": "u", "role": "r"})),
+        ("role/revoke", json!({"role": "r", "key": "MA=="})),
+        ("role/delete", json!({"role": "r"})),
+        ("user/delete", json!({"name": "u"})),
+    ] {
+        let response = call(&world, "a", &format!("auth/{path}"), &request);
+        assert!(response["header"].is_object(), "{path}: {response}");
+    }
+    let refused = call(&world, "a", "kv/put", &put(0, 1));
+    assert_eq!(
+        refused["message"],
+        "etcdserver: mvcc: database space exceeded"
+    );
+
+    // A new command has to be typed above, or to be named here.
+    let typed_too = "start join add-node leave status";
+    let propose_nothing = "recover restore kubernetes kubectl kubeconfig demo help";
+    let needs_kubernetes = "rotate-kubernetes-keys";
+    let known = [
+        &lines.join(" "),
+        typed_too,
+        propose_nothing,
+        needs_kubernetes,
+    ]
+    .join(" ");
+    let help = world.ask("a", &["--help"]).done();
+    let listed = help
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    for command in listed.filter(|word| word.starts_with(char::is_alphabetic)) {
+        assert!(known.split(' ').any(|word| word == command), "{command}");
+    }
 }

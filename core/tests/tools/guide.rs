@@ -41,8 +41,7 @@ pub(crate) fn commands_work(etcdctl: &Path) {
     for line in GUIDE.lines() {
         let comment = line.strip_prefix("<!-- Here ");
         if let Some(machine) = comment.and_then(|rest| rest.strip_suffix(" dies. -->")) {
-            site.running.remove(machine);
-            site.world.kill(machine);
+            site.kill(machine);
             deaths += 1;
         } else if line.starts_with("```") {
             is_typed = line == "```console";
@@ -60,15 +59,15 @@ pub(crate) fn commands_work(etcdctl: &Path) {
 }
 
 /// The machines of the guide.
-struct Site {
-    world: World,
+pub(crate) struct Site {
+    pub(crate) world: World,
     /// The machines whose service runs.
     running: BTreeSet<String>,
     join_line: String,
 }
 
 impl Site {
-    fn new(etcdctl: &Path) -> Self {
+    pub(crate) fn new(etcdctl: &Path) -> Self {
         let world = World::new();
         let programs = world.path("bin");
         fs::create_dir(&programs).unwrap();
@@ -103,7 +102,12 @@ impl Site {
         file
     }
 
-    fn type_in(&mut self, machine: &str, line: &str) {
+    pub(crate) fn kill(&mut self, machine: &str) {
+        self.running.remove(machine);
+        self.world.kill(machine);
+    }
+
+    pub(crate) fn type_in(&mut self, machine: &str, line: &str) {
         let promise = line.split_once("# prints: ").map(|(_, text)| text);
         let start = Instant::now();
         let said = loop {
@@ -126,7 +130,7 @@ impl Site {
         }
     }
 
-    fn shell(&mut self, machine: &str, line: &str) -> Said {
+    pub(crate) fn shell(&mut self, machine: &str, line: &str) -> Said {
         let (settings, data_dir) = (self.settings(machine), self.world.path(machine));
         let line = line.replace("/var/lib/quorate", data_dir.to_str().unwrap());
         let line = line.replace("LINE", &format!("'{}'", self.join_line));
@@ -164,6 +168,10 @@ impl Site {
             let mut lines = unit.lines();
             let words = lines.find_map(|line| line.strip_prefix("ExecStart=quorate "));
             let mut command = quorate(&words.unwrap().split(' ').collect::<Vec<_>>());
+            let settings = unit
+                .lines()
+                .filter_map(|line| line.strip_prefix("Environment="));
+            command.envs(settings.filter_map(|setting| setting.split_once('=')));
             command.env("QUORATE_CONFIG", self.settings(machine));
             command.env("QUORATE_DATA_DIR", self.world.path(machine));
             self.world.spawn(machine, command);

@@ -3,6 +3,7 @@
 //!
 //! | file | what it tests | program |
 //! |---|---|---|
+//! | `advice` | every command that `status` advises | `etcdctl`, or `QUORATE_ETCDCTL` |
 //! | `controllers` | which controllers of Kubernetes run | a control plane of Kubernetes 1.34, or `QUORATE_KUBERNETES_DIR` |
 //! | `guide` | the commands of the operator's guide, and its alerts | `etcdctl`, or `QUORATE_ETCDCTL`; `promtool` |
 //! | `page` | the status page while nodes die | `chromium`, or `CHROMIUM` |
@@ -14,6 +15,7 @@
     reason = "these tests run real processes on real files, and end where something is wrong"
 )]
 
+mod advice;
 #[path = "../../../reports/tests/pages/chromium.rs"]
 #[allow(
     dead_code,
@@ -43,10 +45,16 @@ use libtest_mimic::{Arguments, Trial};
 
 fn main() -> ExitCode {
     let etcdctl = std::env::var_os("QUORATE_ETCDCTL").map(PathBuf::from);
+    let etcdctl = etcdctl.or_else(|| find("etcdctl"));
     let trials = vec![
         trial(
+            "each_advised_command_works_in_the_state_that_printed_it",
+            etcdctl.clone(),
+            advice::works,
+        ),
+        trial(
             "the_commands_of_the_operators_guide_work",
-            etcdctl.or_else(|| find("etcdctl")),
+            etcdctl,
             guide::commands_work,
         ),
         trial(
