@@ -7,7 +7,7 @@
 //! 1. One of its nodes serves.
 //! 2. Each able node serves that has sound links to the quorum and to every voter that could lead.
 //!    Raft does not route around a cut: a node that is cut off from a leader has no duty while the
-//!    leader keeps a majority.
+//!    leader keeps a majority. A running node whose disk is full or fails has this duty too.
 //!
 //! A node serves if it completes a probe: a write through the log and a linearizable read, and in a
 //! run with SQL also a transaction. A duty is violated if its probes fail for longer than a bound.
@@ -60,6 +60,8 @@ pub struct Conditions {
     pub running: Hosts,
     /// The machines that are able.
     pub able: Hosts,
+    /// The machines that would be able if their disks were not full or failing.
+    pub forwarding: Hosts,
     /// The links that a fault impairs, in either direction.
     pub impaired: BTreeSet<(HostId, HostId)>,
     /// Those of the impaired links that carry nothing.
@@ -115,7 +117,7 @@ impl Conditions {
             let needed = &quorum | &leaders;
             let owing = self
                 .able
-                .iter()
+                .union(&self.forwarding)
                 .filter(|host| self.reaches(**host, &needed));
             let nodes = owing.copied().map(Some).chain([None]);
             duties.extend(nodes.map(|node| Duty {

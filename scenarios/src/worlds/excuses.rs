@@ -4,6 +4,8 @@
 //! to a quorum. A machine or link counts as broken until it has had the time to recover that the
 //! rule of progress grants. A former leader or target stays on the path for the same time.
 //!
+//! A node whose disk is full or fails has the path of a spare once it forwards.
+//!
 //! An election is on every path. But it needs a cause of its own: any fault, or a fault point.
 
 use std::time::Duration;
@@ -84,7 +86,10 @@ impl Interval<'_> {
             .iter()
             .filter_map(|impairment| match impairment {
                 Impairment::Absent(_) => None,
-                Impairment::Host(_) | Impairment::Link(..) | Impairment::Any => Some(Cause::Fault),
+                Impairment::Host(_)
+                | Impairment::OwnDisk(_)
+                | Impairment::Link(..)
+                | Impairment::Any => Some(Cause::Fault),
                 Impairment::Disk => Some(Cause::Disk),
                 Impairment::Clock | Impairment::Drift => Some(Cause::Clock),
                 Impairment::Jump => Some(Cause::Jump),
@@ -100,7 +105,14 @@ impl Interval<'_> {
                 .recent
                 .iter()
                 .filter_map(|sample| sample.targets.get(&host));
-            let servers = Vec::from_iter(targets.copied().chain([Some(host)]));
+            let mut servers = Vec::from_iter(targets.copied());
+            if servers.len() == self.recent.len()
+                && self.impairments.contains(&Impairment::OwnDisk(host))
+            {
+                causes.push((Cause::OwnDisk, Some(host)));
+            } else {
+                servers.push(Some(host));
+            }
             let is_reached =
                 |server: &Option<HostId>| server.is_some_and(|it| self.reaches(host, it));
             if !servers.iter().all(is_reached) {
@@ -121,10 +133,12 @@ impl Interval<'_> {
             .any(|it| self.impairments.contains(it))
     }
 
-    /// Whether two machines and their link are sound.
+    /// Whether two machines and their link are sound. The disk of `one` does not count.
     fn reaches(&self, one: HostId, other: HostId) -> bool {
         let is_broken = |impairment: &Impairment| matches!(impairment, Impairment::Host(it) | Impairment::Absent(it) if [one, other].contains(it));
-        !self.impairments.iter().any(is_broken) && !self.is_cut(one, other)
+        !self.impairments.iter().any(is_broken)
+            && !self.impairments.contains(&Impairment::OwnDisk(other))
+            && !self.is_cut(one, other)
     }
 
     /// Whether a machine reaches each recent leader, and that leader a quorum.
@@ -135,7 +149,9 @@ impl Interval<'_> {
             };
             let mut heard = self.machines.clone();
             heard.retain(|other| self.reaches(leader, *other));
-            heard.contains(&host) && sample.voters.iter().all(|set| set.have_majority_in(&heard))
+            heard.contains(&host)
+                && heard.contains(&leader)
+                && sample.voters.iter().all(|set| set.have_majority_in(&heard))
         })
     }
 }

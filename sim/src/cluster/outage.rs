@@ -15,6 +15,8 @@ use crate::net::{Effect, Hosts};
 pub(super) struct Outage {
     /// The machines that are not able.
     pub(super) hosts: Vec<HostId>,
+    /// Whether only the disks of these machines are full or fail, so that their nodes can forward.
+    pub(super) can_forward: bool,
     /// The links that are impaired.
     pub(super) links: Vec<(HostId, HostId)>,
     /// Whether these links carry nothing.
@@ -35,12 +37,13 @@ impl Outage {
             }
             Fault::Process(ProcessFault::Pause(host))
             | Fault::Clock(ClockFault::Bump(host, _) | ClockFault::Strobe(host, _))
-            | Fault::Disk(
-                DiskImpairment::Slow(host, _)
-                | DiskImpairment::Stalled(host)
-                | DiskImpairment::Full(host, _)
-                | DiskImpairment::Errors(host, _),
-            ) => Self::of_host(*host),
+            | Fault::Disk(DiskImpairment::Slow(host, _) | DiskImpairment::Stalled(host)) => {
+                Self::of_host(*host)
+            }
+            Fault::Disk(DiskImpairment::Full(host, _) | DiskImpairment::Errors(host, _)) => Self {
+                can_forward: true,
+                ..Self::of_host(*host)
+            },
             // All nodes share the limits of the leader.
             Fault::Intrusion(Intrusion::Overload(_)) => Self {
                 hosts: machines.to_vec(),

@@ -92,9 +92,19 @@ impl<E: Engine> Cluster<'_, E> {
         }
         let now = self.world.now();
         let mut delay = Duration::ZERO;
+        // A node may be unable to start on such a disk.
+        conditions.forwarding.extend(
+            conditions
+                .able
+                .iter()
+                .filter(|host| self.inner(**host).is_some()),
+        );
         for (_, outage) in self.outages.iter().filter(|(until, _)| now <= *until) {
             delay += outage.round_trip;
             conditions.able.retain(|host| !outage.hosts.contains(host));
+            conditions
+                .forwarding
+                .retain(|host| outage.can_forward || !outage.hosts.contains(host));
             conditions.impaired.extend(&outage.links);
             if outage.cuts {
                 conditions.cut.extend(&outage.links);
@@ -167,6 +177,7 @@ impl<E: Engine> Cluster<'_, E> {
         let starts = self.operator.lock().starts.clone();
         let stayed_up = |host: &HostId| starts.get(host) == probing.starts.get(host);
         conditions.able.retain(stayed_up);
+        conditions.forwarding.retain(stayed_up);
         probing.starts = starts;
         self.check_isolation(&conditions);
         match probing.progress.step(now, &conditions) {
@@ -238,9 +249,9 @@ async fn write_and_read(channel: Channel, node: Weak<NodeHandle>) -> bool {
     }
 }
 
-/// The same requests to the node's replica. A spare has none, and has shown that it forwards.
+/// The same requests to the node's replica. A node that forwards has shown that it does.
 async fn below_the_api(node: Weak<NodeHandle>, write: DeleteRangeRequest) -> Option<bool> {
-    if !node.upgrade()?.holds_log() {
+    if node.upgrade()?.forwards_to().is_some() {
         return Some(true);
     }
     let replica = Arc::clone(node.upgrade()?.replica());

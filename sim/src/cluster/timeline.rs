@@ -28,6 +28,8 @@ pub enum Impairment {
     Absent(HostId),
     /// The machine is down or impaired, or its member changes its role.
     Host(HostId),
+    /// The disk of the machine is full or fails.
+    OwnDisk(HostId),
     /// The link from one machine to another is impaired.
     Link(HostId, HostId),
     /// A disk is full or damaged.
@@ -55,7 +57,7 @@ pub struct Sample {
     pub leader: Option<(HostId, u64)>,
     /// The sets of voters.
     pub voters: Vec<Voters>,
-    /// For each spare, the machine to which it forwards first, if that member has one.
+    /// For each node that forwards, the machine that it tries first, if that member has one.
     pub targets: BTreeMap<HostId, Option<HostId>>,
 }
 
@@ -95,7 +97,12 @@ impl Timeline {
             machines
         };
         let mut impairments = vec![Impairment::Any];
-        impairments.extend(hosts.iter().copied().map(Impairment::Host));
+        let impaired = if outage.can_forward {
+            Impairment::OwnDisk
+        } else {
+            Impairment::Host
+        };
+        impairments.extend(hosts.iter().copied().map(impaired));
         impairments.extend(outage.links.iter().map(|it| Impairment::Link(it.0, it.1)));
         match fault {
             Fault::Clock(ClockFault::Jump(host, _)) => {
@@ -214,8 +221,7 @@ impl<E: Engine> Cluster<'_, E> {
                     now,
                 );
             }
-            if !node.holds_log() {
-                let first = view.holders(id).first().map(|it| it.0);
+            if let first @ Some(_) = node.forwards_to().map(|it| it.0) {
                 targets.insert(
                     host,
                     self.nodes

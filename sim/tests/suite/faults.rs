@@ -8,7 +8,9 @@ use quorate::raft::timing::config::Trimming;
 use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
 use quorate_sim::disk::{CrashMode, DiskFaults, DiskSpeed, Rate};
 use quorate_sim::engine::Engine;
-use quorate_sim::faults::{DomainLoss, Fault, Kind, Schedule, SlowMachine, domain_of};
+use quorate_sim::faults::{
+    DiskImpairment, DomainLoss, Fault, Kind, Schedule, SlowMachine, domain_of,
+};
 use quorate_sim::host::HostId;
 use quorate_sim::invariants::{Finding, Violation};
 use quorate_sim::options::Options;
@@ -26,6 +28,7 @@ over_both_engines![
     follower_whose_commit_failed_receives_the_snapshot_later,
     status_keeps_its_revision_when_a_commit_fails,
     leader_with_a_full_disk_transfers_leadership,
+    node_whose_disk_is_full_or_fails_serves_its_clients,
     five_nodes_lose_a_failure_domain_and_write_again_within_five_seconds,
     cluster_with_a_slow_leader_goes_on_writing,
 ];
@@ -344,5 +347,43 @@ fn status_keeps_its_revision_when_a_commit_fails<E: Engine>() {
             Some(status.into_inner().header?.revision)
         });
         assert_eq!(revision, Ok(Some(2)));
+    });
+}
+
+/// The probes of the rule of progress read, delete and run SQL. The put adds data.
+fn node_whose_disk_is_full_or_fails_serves_its_clients<E: Engine>() {
+    let options = Options {
+        sql: true,
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(15), options, Keep::Last(60), |cluster| {
+        cluster.probe_sql().expect("there is a database");
+        let read_only = DiskFaults {
+            write_error: Rate::ALWAYS,
+            ..DiskFaults::none()
+        };
+        for (leads, is_full) in [(false, true), (false, false), (true, true), (true, false)] {
+            let leader = cluster.leader().expect("there is a leader");
+            let host = HostId::new(if leads { leader } else { 1 + leader % 3 });
+            let fault = if is_full {
+                DiskImpairment::Full(host, 0)
+            } else {
+                DiskImpairment::Errors(host, read_only)
+            };
+            let began = cluster.world().now();
+            cluster.demand_progress(secs(5));
+            let _ = cluster.inject(&Fault::Disk(fault), secs(14));
+            cluster.wait_until(began + secs(12));
+            assert!(cluster.conditions().forwarding.contains(&host));
+            assert_eq!(cluster.finish_progress(secs(1)), Ok(()));
+            assert_eq!(cluster.put_as_client(host.number(), "key", "value"), Ok(()));
+            cluster.wait_until(began + secs(25));
+            let avoids_disk = cluster.on(
+                host.number(),
+                |replica| async move { replica.avoids_disk() },
+            );
+            assert_eq!(avoids_disk, Ok(false), "it serves from its own disk again");
+        }
+        cluster.assert_sound();
     });
 }

@@ -13,6 +13,9 @@ use super::recording::Time;
 pub enum Cause {
     /// The node, the link from its clients, or the member to which it forwards as a spare.
     Node,
+    /// The disk of a node that forwards. Its calls about keys have to work, but older streams and
+    /// calls about the node itself may fail.
+    OwnDisk,
     /// The rest of the node's path: the link to the leader, the leader, or its quorum.
     Leader,
     /// A link between the node and any other member.
@@ -79,7 +82,11 @@ impl Excuses {
 
     /// Whether a fault may be on the path of a call: from its client through `node` to a quorum.
     pub fn cover_path(&self, node: &str, span: (Time, Time)) -> bool {
-        self.cover(&[Cause::Node, Cause::Leader], Some(node), span)
+        self.cover(
+            &[Cause::Node, Cause::OwnDisk, Cause::Leader],
+            Some(node),
+            span,
+        )
     }
 
     /// Whether it is certain that nothing disturbs any node during `span`.

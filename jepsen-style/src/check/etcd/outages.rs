@@ -72,9 +72,12 @@ fn is_excused(judge: &Judge<'_>, call: &Call, error: &Error) -> bool {
         .map(|(_, it)| judge.conditions.node_of(it.header.member));
     let is_server_lost = server.is_some_and(|server| {
         server != Some(&call.node)
-            && (here(Cause::Link) || excuses.cover(&[Cause::Node, Cause::Leader], server, span))
+            && (here(Cause::Link)
+                || excuses.cover(&[Cause::Node, Cause::OwnDisk, Cause::Leader], server, span))
     });
     is_server_lost
-        || excuses.cover_path(&call.node, span)
+        || here(Cause::Node)
+        || here(Cause::Leader)
+        || here(Cause::OwnDisk) && !matches!(call.request, Request::Kv(_))
         || error.code == "DeadlineExceeded" && here(Cause::Distance)
 }

@@ -323,6 +323,7 @@ fn may_be_misjudged(judge: &Judge<'_>, call: &Call, login: &Login) -> bool {
     let span = (login.began.saturating_sub(60 * SECOND), call.ended);
     let causes = [
         Cause::Node,
+        Cause::OwnDisk,
         Cause::Leader,
         Cause::Link,
         Cause::Clock,

@@ -18,7 +18,10 @@ impl Record {
                     .cover(causes, Some(&node.to_string()), (from, ended))
             })
         };
-        let on_path = |from| since(from, &[Cause::Node, Cause::Leader]);
+        let on_path = |from| {
+            since(from, &[Cause::Node, Cause::Leader])
+                || call.is_stale && since(from, &[Cause::OwnDisk])
+        };
         match code {
             NOT_SENT => since(began, &[Cause::Node]),
             NO_RESPONSE => {

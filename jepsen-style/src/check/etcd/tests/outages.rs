@@ -18,6 +18,7 @@ fn error_needs_a_fault_of_its_kind_on_its_path_at_its_time() {
     };
     with(TIMEOUT, Cause::Node, "n1", 6).passes();
     with(TIMEOUT, Cause::Leader, "n1", 6).passes();
+    with(TIMEOUT, Cause::OwnDisk, "n1", 6).fails(UNEXCUSED);
     with(TIMEOUT, Cause::Node, "n1", 4).fails(UNEXCUSED);
     with(TIMEOUT, Cause::Node, "n2", 6).fails(UNEXCUSED);
     with(TIMEOUT, Cause::Link, "n1", 6).fails(UNEXCUSED);
