@@ -152,7 +152,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn warning(unfit: Unfit) -> &'static str {
     match unfit {
         Unfit::Outdated => {
-            "This directory is marked as unfit: it was put back to an older state. The writes since then are lost if you recover here."
+            "This directory is marked as unfit: it is damaged, or was put back to an older state. The writes that it lacks are lost if you recover here."
         }
         Unfit::SecondCopy => {
             "This directory is marked as unfit: it is a second copy of a member. The writes since it was copied are lost if you recover here."
