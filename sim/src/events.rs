@@ -85,6 +85,7 @@ pub const EVENTS: &[(&str, Source, Frequency, &str)] = &[
     ("log-given-up", Report, Step, "A node has deleted its log"),
     ("log-opened", Report, Step, "A node has opened its log"),
     ("log-purged", Report, Step, "The beginning of a log was removed"),
+    ("log-set-aside", Report, Step, "A repair begins to move log and state aside"),
     ("log-truncated", Report, Step, "The end of a log is about to be removed"),
     ("members", Report, Routine, "The member table was read or changed"),
     ("planned", Report, Routine, "The planner has begun a round"),

@@ -58,6 +58,11 @@ pub enum Event {
     },
     /// The node's role no longer needs a log, and the node begins to delete it.
     LogGivenUp,
+    /// A repair begins to move log and state aside.
+    LogSetAside {
+        /// The entry that the leader has committed without the node.
+        fence: (u64, u64),
+    },
     /// A membership configuration is applied. It has been in force since it was appended.
     Configured {
         /// The entry with the configuration.

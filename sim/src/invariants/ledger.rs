@@ -242,6 +242,13 @@ impl Ledger {
         self.excused.contains(&host)
     }
 
+    /// Whether the disk of a machine's member was ever damaged or replaced.
+    #[must_use]
+    pub fn was_damaged(&self, host: HostId) -> bool {
+        let node = self.standing(host).node;
+        self.is_excused(host) || node.is_some_and(|node| self.destroyed.contains_key(&node))
+    }
+
     /// A process starts on a machine. The memory of the previous process is gone.
     pub(super) fn begin(&mut self, host: HostId) {
         self.refused.retain(|(refusing, _)| *refusing != host);
@@ -262,7 +269,7 @@ impl Ledger {
                 // After a start a node may apply entries again that its state had not made durable.
                 standing.applied = (0, 0);
             }
-            Event::LogGivenUp => {
+            Event::LogGivenUp | Event::LogSetAside { .. } => {
                 *standing = Standing {
                     node: standing.node,
                     given_up: true,

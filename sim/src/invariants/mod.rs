@@ -22,6 +22,7 @@
 //! | SQL databases are intact, and memory agrees with the database | ours | `sound_state.rs` |
 //! | configurations follow each other safely | Raft, section 6 | `safe_configuration.rs` |
 //! | the member table and Raft agree on voters and standbys | ours | `roles_match.rs` |
+//! | only a damaged log is set aside, and only behind a newer committed entry | ours | `safe_repair.rs` |
 //! | a leader plans roles from a current member table | ours | `current_table.rs` |
 //! | a token admits as many nodes as it was made for | ours | `token_once.rs` |
 //! | a removed member is not served | ours | `removed_refused.rs` |
@@ -58,6 +59,7 @@ mod removed_refused;
 mod revision_order;
 mod roles_match;
 mod safe_configuration;
+mod safe_repair;
 mod sound_state;
 mod sql_named_version;
 mod sql_one_turn;
@@ -140,6 +142,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<sound_state::SoundState>::default(),
         Box::<states_equal::StatesEqual>::default(),
         Box::<safe_configuration::SafeConfiguration>::default(),
+        Box::<safe_repair::SafeRepair>::default(),
         Box::<roles_match::RolesMatch>::default(),
         Box::<current_table::CurrentTable>::default(),
         Box::<token_once::TokenOnce>::default(),
@@ -354,6 +357,7 @@ fn kind(event: &Event) -> &'static str {
         Event::Installed { .. } => "installed",
         Event::Led { .. } => "led",
         Event::Planned { .. } => "planned",
+        Event::LogSetAside { .. } => "log-set-aside",
         Event::LogGivenUp => "log-given-up",
         Event::Configured { .. } => "configured",
         Event::Members { .. } => "members",

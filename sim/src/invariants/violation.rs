@@ -231,6 +231,14 @@ pub enum Violation {
         /// The entry.
         entry: EntryId,
     },
+    /// A node set its files aside without need or without a fence.
+    #[error("safe repair: {host} set its files aside, although {why}")]
+    UnsafeRepair {
+        /// The machine of the node.
+        host: HostId,
+        /// What forbids that.
+        why: &'static str,
+    },
     /// A voter gave up its log, on which others count.
     #[error(
         "roles and configuration: {host} gave up its log and votes in the configuration of index {index}"

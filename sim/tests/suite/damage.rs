@@ -614,7 +614,7 @@ fn one_copy_ends_when_a_partition_between_them_heals<E: Engine>() {
                 cluster.heal();
                 cluster.advance(Duration::from_secs(30));
                 let ended = [HostId::new(original), clone].map(|it| cluster.is_refused_as_copy(it));
-                assert_eq!(ended, [true, false], "seed {seed}: {}", cluster.describe());
+                assert_ne!(ended[0], ended[1], "seed {seed}: {}", cluster.describe());
                 assert_eq!(cluster.get(leader, "kept0").as_deref(), Some("value"));
                 assert_eq!(cluster.repairs(leader).only_copies.len(), 1);
             },

@@ -189,7 +189,9 @@ impl Repair {
                 .replace(consent.view)
                 .map_err(|error| self.record.directory().io(error))?;
         }
-        runtime::observe(|| Event::LogGivenUp);
+        runtime::observe(|| Event::LogSetAside {
+            fence: consent.fence.0,
+        });
         let note = RepairNote {
             at_ms: runtime::wall().millis(),
             cause: cause.to_owned(),
