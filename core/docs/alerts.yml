@@ -92,6 +92,14 @@ groups:
           summary: "The database of {{ $labels.instance }} has reached 80 % of its quota."
           description: See "A full disk".
 
+      - alert: QuorateDataDiffer
+        expr: quorate_member_data_differ == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of {{ $labels.member }} differ from those of other members."
+          description: Follow the next step that the status names.
+
       - alert: QuorateNoCompaction
         expr: etcd_debugging_mvcc_current_revision{job=~"quorate.*"} - etcd_debugging_mvcc_compact_revision > 1e6 and changes(etcd_debugging_mvcc_compact_revision[2h]) == 0
         for: 2h

@@ -180,6 +180,13 @@ pub enum Event {
         /// The digest.
         digest: u128,
     },
+    /// The node has scanned its files, or has learned that its state differs from the majority's.
+    Scanned {
+        /// Log index of the state.
+        index: u64,
+        /// The digest, or the damage in words.
+        outcome: Result<u128, String>,
+    },
     /// The node refuses all contact with a removed node from now on.
     RemovedNodeRefused {
         /// The removed node.

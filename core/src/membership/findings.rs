@@ -9,7 +9,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::advice::{Remedy, advise};
-use super::status::{Alarm, Availability, NodeReport, NodeStatus, Status};
+use super::status::{Agreement, Alarm, Availability, NodeReport, NodeStatus, Status};
 use super::view::MemberView;
 use crate::ids::{Epoch, NodeId};
 use crate::proto::store::{IssuedCertificate, Member, Role};
@@ -69,6 +69,8 @@ pub enum Kind {
     LostWrites,
     /// A member's data are damaged, and not mended yet.
     Damaged,
+    /// The data of members differ.
+    DifferentData,
     /// An alarm is raised.
     Alarm,
     /// A member reports any other problem.
@@ -127,6 +129,7 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
     let leader = status.nodes.iter().find(leads);
     let mut found = vec![
         quorum(status, facts),
+        undecided(status),
         signing_key(status),
         rotation(status),
         exposed_key(status),
@@ -141,6 +144,7 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
         let trouble = trouble(&node.name, &node.report).filter(|_| runs);
         found.extend([trouble.or_else(|| lost(node, runs)), settings(node)]);
         found.extend([lost_writes(node), second_copy(node), mended(node)]);
+        found.push(different(node));
         // The report of any other member is out of date.
         if responds(node) {
             found.extend([disk(node), link(node), clock(node, usual_clock)]);
@@ -458,6 +462,28 @@ fn lost(node: &NodeStatus, runs: bool) -> Option<Finding> {
         };
         Finding::of(node, Kind::LostMember, problem, remedy)
     })
+}
+
+fn different(node: &NodeStatus) -> Option<Finding> {
+    (node.data == Some(Agreement::Differs)).then(|| {
+        let problem = "its data differ from those of a majority of the voters".to_owned();
+        let advice =
+            "Keep it running: it replaces its data by itself. Check its disk and its memory";
+        Finding::of(node, Kind::DifferentData, problem, advice)
+    })
+}
+
+fn undecided(status: &Status) -> Option<Finding> {
+    let nodes = status
+        .nodes
+        .iter()
+        .filter(|node| node.data == Some(Agreement::Undecided));
+    let names = Vec::from_iter(nodes.map(|node| node.name.as_str())).join(", ");
+    let problem = format!(
+        "the members' data differ, and no majority confirms those of {names}. Nothing is discarded"
+    );
+    let advice = "Start every member that is down. If that decides nothing, save a snapshot at each member, and restore the one with the right data";
+    (!names.is_empty()).then(|| Finding::of_cluster(Kind::DifferentData, problem, advice))
 }
 
 fn disk(node: &NodeStatus) -> Option<Finding> {

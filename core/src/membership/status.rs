@@ -46,6 +46,8 @@
 //!     "peer_addresses": ["10.0.0.1:7400"],
 //!     "client_addresses": ["10.0.0.1:7379"],
 //!     "leaving": false,
+//!     "data": "agrees",                   // or "differs", or "undecided"; null until compared
+//!     "compared_ms": 12000,               // the age of that comparison
 //!     "version": "0.1.0",                 // these are null until the node has reported
 //!     "trouble": null,                    // why it takes no writes
 //!     "disk_full": false,                 // whether its disk is nearly full
@@ -190,9 +192,25 @@ pub struct NodeStatus {
     pub client_addresses: Vec<String>,
     /// Whether it is leaving.
     pub leaving: bool,
+    /// The result of the last comparison of its data. `None` before this leader has made one.
+    pub data: Option<Agreement>,
+    /// The age of that comparison.
+    pub compared_ms: Option<u64>,
     /// The member's last report of itself.
     #[serde(flatten)]
     pub report: NodeReport,
+}
+
+/// How the data of a member compare with those of the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Agreement {
+    /// A majority of the voters has the same data.
+    Agrees,
+    /// A majority of the voters agrees on other data.
+    Differs,
+    /// Members differ, and no majority shows which of them are right.
+    Undecided,
 }
 
 /// A node's report of itself. Empty until the node has responded to this leader.
@@ -325,6 +343,18 @@ impl Status {
                 Plan::Step(step) => step.text(&name),
                 Plan::Wait(reason) => reason.text(&name),
             },
+        }
+    }
+
+    /// Adds the result of the last comparison of a member's data, and its age.
+    pub fn note_comparison(&mut self, member: NodeId, data: Agreement, age: Duration) {
+        let id = member.to_string();
+        let Some(node) = self.nodes.iter_mut().find(|node| node.id == id) else {
+            return;
+        };
+        (node.data, node.compared_ms) = (Some(data), u64::try_from(age.as_millis()).ok());
+        if data != Agreement::Agrees && self.high_availability {
+            (self.availability, self.high_availability) = (Availability::Available, false);
         }
     }
 
@@ -520,6 +550,8 @@ fn node_status(member: &store::Member, state: &AssessedMember, report: NodeRepor
         peer_addresses: member.peer_addresses.clone(),
         client_addresses: member.client_addresses.clone(),
         leaving: state.duty == Duty::Leaving,
+        data: None,
+        compared_ms: None,
         report,
     }
 }

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::apply::deferred_commit::DeferredCommit;
 use super::apply::state_machine::Progress;
 use super::convert;
+use super::integrity::own_digest::OwnDigest;
 use super::local_barrier::LocalBarrier;
 use super::log::Log;
 use super::proposer::Proposer;
@@ -37,6 +38,7 @@ pub(super) struct Instance {
     pub(super) read_index: ReadIndex,
     pub(super) local_barrier: LocalBarrier,
     pub(super) progress: Progress,
+    pub(super) own_digest: OwnDigest,
     /// The index that this instance must apply before it serves reads. It is the higher of the
     /// stored commit index and the last index that an earlier instance in this process applied.
     pub(super) recovered: u64,

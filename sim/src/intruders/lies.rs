@@ -136,6 +136,11 @@ impl Lies {
             entries,
             committed: self.log_id(),
             durable: self.log_id(),
+            digest: Some(quorate::proto::peer::DigestRequest {
+                round: u64::MAX,
+                index: u64::MAX,
+                agreed: Some(quorate::proto::peer::StateDigest::default()),
+            }),
             heartbeat_micros: u64::MAX,
         }
     }

@@ -377,6 +377,8 @@ fn kind(event: &Event) -> &'static str {
         Event::SqlShown { .. } => "sql-shown",
         Event::Audited { .. } => "audited",
         Event::Digested { .. } => "digested",
+        Event::Scanned { outcome: Ok(_), .. } => "scanned",
+        Event::Scanned { .. } => "scan-found-damage",
         Event::RemovedNodeRefused { .. } => "removed-node-refused",
         Event::CallAccepted { .. } => "call-accepted",
         Event::Recovered { path } => path,

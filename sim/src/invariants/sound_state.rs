@@ -23,6 +23,14 @@ impl Invariant for SoundState {
                 let flaw = flaw.clone();
                 Err(Violation::Unsound { index, after, flaw })
             }
+            Event::Scanned {
+                index,
+                outcome: Err(ref flaw),
+            } if !seen.ledger.is_excused(seen.host) => Err(Violation::Unsound {
+                index,
+                after: "the scan of a sound disk at",
+                flaw: flaw.clone(),
+            }),
             _ => Ok(()),
         }
     }

@@ -16,8 +16,14 @@ pub(super) struct StatesEqual {
 
 impl Invariant for StatesEqual {
     fn check(&mut self, seen: &Seen<'_>) -> Result<(), Violation> {
-        let &Event::Digested { index, digest } = seen.event else {
-            return Ok(());
+        let (index, digest) = match *seen.event {
+            Event::Digested { index, digest } => (index, digest),
+            // On a damaged disk, the node's own scan is there to find a difference.
+            Event::Scanned {
+                index,
+                outcome: Ok(digest),
+            } if !seen.ledger.is_excused(seen.host) => (index, digest),
+            _ => return Ok(()),
         };
         let (first, told) = *self.digests.entry(index).or_insert((seen.host, digest));
         forget_oldest(&mut self.digests);

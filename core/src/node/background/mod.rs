@@ -28,6 +28,7 @@ use super::members::signing_key::SigningKey;
 use crate::ids::NodeId;
 use crate::proto::store::command::Body;
 use crate::proto::store::{self};
+use crate::raft::integrity::scanner::Scanner;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, Task};
 use crate::storage::disk_space::SpaceLimits;
@@ -88,6 +89,7 @@ pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> 
         runtime::spawn(shrinker::run(replica())),
         runtime::spawn(first_command.run()),
         runtime::spawn(sweeper.run()),
+        runtime::spawn(Scanner::run(replica())),
         runtime::spawn(async move { certificates.run().await }),
         runtime::spawn(async move { client_port.keep_client_port().await }),
         runtime::spawn(async move { rotator.run().await }),

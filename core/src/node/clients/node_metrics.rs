@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::overview::Overview;
 use super::process_metrics::write_process;
+use crate::membership::status::Agreement;
 use crate::membership::{Role, Status};
 use crate::metrics::{Exposition, Kind};
 use crate::node::context::NodeContext;
@@ -256,6 +257,21 @@ fn write_cluster(page: &mut Exposition, status: Option<&Status>) {
     for node in nodes {
         if let Some(lag) = node.lag {
             lags.add(&[("member", &node.name)], lag);
+        }
+    }
+    let help = "Whether the last comparison has found that the member's data differ from others.";
+    let mut differs = page.metric("quorate_member_data_differ", Kind::Gauge, help);
+    for node in nodes {
+        differs.add(
+            &[("member", &node.name)],
+            u8::from(node.data.is_some_and(|it| it != Agreement::Agrees)),
+        );
+    }
+    let help = "The time since the member's files were scanned and its data compared.";
+    let mut ages = page.metric("quorate_member_comparison_age_seconds", Kind::Gauge, help);
+    for node in nodes {
+        if let Some(millis) = node.compared_ms {
+            ages.add(&[("member", &node.name)], millis / 1000);
         }
     }
     let name = "quorate_member_sync_seconds";

@@ -116,6 +116,15 @@ impl StatusBoard {
             Some(status) => status.keys = KeyStatus::of(&view, &late, &status.nodes),
             None => late.clear(),
         }
+        let (replica, term) = (&self.node.replica, self.node.replica.term());
+        for member in view.members.keys() {
+            if let (Some(status), Some((data, at))) = (
+                &mut status,
+                replica.peers().comparison().verdict(term, *member),
+            ) {
+                status.note_comparison(*member, data, runtime::now() - at);
+            }
+        }
         *self.latest.lock() = status.map(Arc::new);
     }
 

@@ -93,11 +93,13 @@ impl Batch {
                 .all(|entry| brief(&entry.command) && entry.membership.is_none())
     }
 
-    /// Applies the entries, or the first of them when their responses are large.
+    /// Applies the entries, or the first of them when their responses are large. It also stops
+    /// after the entry at the index `pause_after`.
     pub(crate) fn apply(
         mut self,
         state: &mut State,
         may_hold: bool,
+        pause_after: Option<u64>,
     ) -> Result<AppliedPart, StateError> {
         // A simulator compares states by what readers see.
         let compared = runtime::is_observed()
@@ -137,6 +139,9 @@ impl Batch {
             responses.push(response);
             bytes += entry.bytes;
             last = entry.id;
+            if pause_after == Some(last.index) {
+                break;
+            }
         }
         let whole = self.entries.is_empty();
         if may_hold && !enough && !compared {
@@ -207,7 +212,7 @@ mod tests {
         let entries: Vec<_> = (index..).zip(bodies).map(entry).collect();
         let (mut rest, mut parts) = (Some(Batch::new(&entries).unwrap()), Vec::new());
         while let Some(part) = rest.take() {
-            let applied = part.apply(state, true).unwrap();
+            let applied = part.apply(state, true, None).unwrap();
             let weights = applied.responses.iter();
             let weights = weights.map(|response| response.as_ref().map_or(0, Response::weight));
             parts.push(weights.collect());

@@ -33,6 +33,7 @@ use super::observe;
 use super::snapshot::Content;
 use crate::event::Event;
 use crate::raft::convert;
+use crate::raft::integrity::own_digest::OwnDigest;
 use crate::raft::invariants::StateProgress;
 use crate::raft::log::Log;
 use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, term_of};
@@ -74,6 +75,7 @@ pub struct StateMachine {
     snapshots: Snapshots,
     /// Holds the last durable point, which openraft sees as the current snapshot.
     positions: StateProgress,
+    pub(in crate::raft) own_digest: OwnDigest,
     cleaner: Worker,
     checkpointer: Arc<Mutex<Checkpointer>>,
     /// Bytes of commands applied since the write-ahead log was last moved into the database, and
@@ -108,6 +110,7 @@ impl StateMachine {
             log,
             snapshots,
             positions: StateProgress::found(found),
+            own_digest: OwnDigest::default(),
             cleaner: runtime::worker("state-checkpoint"),
             checkpointer: Arc::new(Mutex::new(Checkpointer::new(databases, &LAYOUT))),
             unmoved,
@@ -218,15 +221,17 @@ impl StateMachine {
         }
         fault_point!("buggify/apply.begun");
         let decoded = Batch::new(&batch).map_err(io::Error::other)?;
-        let brief = decoded.is_brief();
+        let brief = decoded.is_brief() && self.own_digest.awaited().is_none();
         self.applying.fetch_max(last.index, Ordering::SeqCst);
         let mut responders = batch.into_iter().map(|(_, responder)| responder);
         let mut rest = Some(decoded);
         while let Some(part) = rest.take() {
             let may_hold = self.deferred.is_holding() || self.has_room();
             let positions = self.positions.clone();
+            let own_digest = self.own_digest.clone();
             let apply = move |state: &mut State| {
-                let applied = part.apply(state, may_hold)?;
+                own_digest.open_view(state);
+                let applied = part.apply(state, may_hold, own_digest.awaited())?;
                 // Noted under the state's lock, like durable points.
                 positions.note_applied(convert::log_id_in(&applied.last));
                 Ok::<_, StateError>(applied)

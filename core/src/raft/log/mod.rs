@@ -186,6 +186,11 @@ impl Log {
         self.memory().may_vote
     }
 
+    /// Begins a check of the files.
+    pub(super) fn scan(&self) -> segments::LogScan {
+        self.handle.shared.reader.scan()
+    }
+
     /// The last log id.
     #[must_use]
     pub fn last(&self) -> Option<LogId> {

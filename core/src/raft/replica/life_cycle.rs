@@ -50,6 +50,7 @@ impl Replica {
             unmoved,
         );
         log.enforce_invariants(machine.positions());
+        let own_digest = machine.own_digest.clone();
         let caught_up = machine.catch_up().await;
         let rights_index = caught_up.map_err(StartError::not_applied)?;
         let timing = self.timing();
@@ -97,6 +98,7 @@ impl Replica {
             state,
             deferred,
             progress,
+            own_digest,
             recovered,
         });
         self.uncommitted.store(false, Ordering::SeqCst);

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use super::apply::snapshot::Incoming;
 use super::apply::state_machine::Progress;
 use super::instance::{CurrentInstance, Instance};
+use super::integrity::own_digest::OwnDigest;
 use super::leadership::Leadership;
 use super::problem::Problem;
 use super::proposer::{Pause, ProposeError, Proposer};
@@ -164,6 +165,16 @@ impl Replica {
     /// The handle of openraft, once the rollback check has passed.
     pub(super) fn checked_raft(&self) -> Option<NodeRaft> {
         self.instance.checked_raft()
+    }
+
+    /// Looks at the instance, while Raft runs.
+    pub(super) fn with_instance<T>(&self, look: impl FnOnce(&Instance) -> T) -> Option<T> {
+        self.instance.with(look)
+    }
+
+    /// This node's part in the comparison of states, while Raft runs.
+    pub(super) fn own_digest(&self) -> Option<OwnDigest> {
+        self.instance.with(|instance| instance.own_digest.clone())
     }
 
     /// The way to write, while Raft runs.

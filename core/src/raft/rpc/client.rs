@@ -140,8 +140,10 @@ impl Sender {
     fn append_message(&self, append: &AppendEntriesRequest<Types>) -> peer::AppendRequest {
         let position = self.log.peer_position(self.target);
         let position = position.filter(|position| position.term == append.vote.leader_id.term);
+        let digest = self.peers.comparison().request(append.vote.leader_id.term);
         peer::AppendRequest {
             route: Some(self.peers.route(self.target)),
+            digest,
             vote: Some(convert::vote_out(&append.vote)),
             previous: append.prev_log_id.as_ref().map(convert::log_id_out),
             entries: append.entries.iter().map(convert::entry_out).collect(),
@@ -284,6 +286,11 @@ impl RaftNetworkV2<Types> for Sender {
         };
         call.end(&response);
         let response = response.map_err(|status| failed(&status))?;
+        if let Some(report) = response.digest {
+            self.peers
+                .comparison()
+                .note(term, self.target, report, runtime::now());
+        }
         // The time of entries depends on their size.
         if !sent_entries {
             self.round_trips.observe(runtime::now() - began);

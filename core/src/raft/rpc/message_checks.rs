@@ -296,6 +296,7 @@ mod tests {
                 committed,
                 durable,
                 heartbeat_micros: 0,
+                digest: None,
             }
         })
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::{Request, Status};
 
 use super::reachability::{Change, Reachability};
@@ -15,6 +15,7 @@ use crate::metrics::{Histogram, ROUND_TRIP_SECONDS};
 use crate::proto::join::membership_client::MembershipClient;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{ReportRequest, ReportResponse, Route};
+use crate::raft::integrity::comparison::Comparison;
 use crate::raft::rollback::incarnations::Incarnations;
 use crate::raft::runtime::RaftInstant;
 use crate::raft::timing::config::{LONGEST_ROUND_TRIP, Timing};
@@ -38,6 +39,7 @@ pub struct Peers {
     /// The round-trip times of heartbeats.
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
     pace: Arc<Pace>,
+    comparison: Mutex<Comparison>,
     /// When a leader was last heard from, and which one.
     heard_leader: Mutex<(RaftInstant, Option<NodeId>)>,
     /// The highest log index behind a response that this node has passed on from a peer.
@@ -101,6 +103,7 @@ impl Peers {
             channels: Mutex::default(),
             reachability: Mutex::default(),
             round_trips: Mutex::default(),
+            comparison: Mutex::default(),
             pace: Arc::new(Pace::new(timing)),
             heard_leader: Mutex::new((RaftInstant::real(Instant::default()), None)),
             passed_on: AtomicU64::new(0),
@@ -138,6 +141,11 @@ impl Peers {
     #[must_use]
     pub fn tls(&self) -> &NodeTls {
         &self.tls
+    }
+
+    /// What this node has learned of the members' states as their leader.
+    pub fn comparison(&self) -> MutexGuard<'_, Comparison> {
+        self.comparison.lock()
     }
 
     /// The newest member view.

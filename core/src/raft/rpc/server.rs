@@ -74,6 +74,13 @@ impl PeerService {
         let (previous, acknowledged) = (message.previous, message.acknowledged);
         let raft = self.checked_raft()?;
         self.check_agrees(&append.vote, named_ids(&message))?;
+        let digest = message
+            .digest
+            .filter(|_| own <= Some(append.vote))
+            .zip(self.replica.own_digest());
+        if let Some((request, own_digest)) = &digest {
+            own_digest.follow(term, request);
+        }
         drop(message);
         let unknown = append
             .entries
@@ -112,6 +119,7 @@ impl PeerService {
             let position = PeerPosition { term, last };
             self.replica.rollback_check().remember(leader, position);
         }
+        let digest = digest.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_)));
         let outcome = match response {
             AppendEntriesResponse::Success => append_response::Outcome::Success(peer::Nothing {}),
             AppendEntriesResponse::PartialSuccess(last) => {
@@ -126,6 +134,7 @@ impl PeerService {
         };
         Ok(peer::AppendResponse {
             outcome: Some(outcome),
+            digest: digest.and_then(|(request, own_digest)| own_digest.respond(term, &request)),
             watched: self.replica.is_watched(),
             held_micros: micros(runtime::now() - arrived),
             sync_micros: micros(self.replica.usual_sync()),

@@ -9,17 +9,26 @@
 //! Each version is hashed, and the hashes are added up, so their order does not matter. A version
 //! that compaction has made obsolete, and that the sweep has not deleted yet, is subtracted again
 //! when its successor is read.
+//!
+//! Reads find a version through the table `keys`, so the digest [covers](super::key_index) that
+//! table too.
 
 use std::fmt;
 
+use bytes::Bytes;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use super::error::{ReadError, Rejection, StateError};
+use super::key_index;
 use super::snapshot::Snapshots;
 use super::snapshot_view::{Row, SnapshotView};
 use crate::ids::Revision;
 use crate::proto::store::LogId;
+use crate::storage::sqlite::DatabaseError;
+
+/// Names the way in which a digest is computed. Only digests of one format can be compared.
+pub const DIGEST_FORMAT: u32 = 1;
 
 /// Bytes of versions read in one transaction.
 const PAGE_BYTES: usize = 1 << 20;
@@ -56,70 +65,89 @@ pub struct KeyspaceHash {
     pub current: Revision,
 }
 
+/// A digest in progress. Writes go on meanwhile, but the sweep waits until this is dropped.
+pub struct Digester {
+    view: SnapshotView,
+    part: Part,
+    hash: Sha256,
+}
+
+/// The table that a [`Digester`] reads next.
+enum Part {
+    /// History, with the sum so far.
+    Versions(u128),
+    /// The keys after this one.
+    Keys(Bytes),
+    /// The keys of leases after this lease and key.
+    LeaseKeys((i64, Bytes)),
+    Sql,
+}
+
+impl Digester {
+    /// Reads about a megabyte at most, in one transaction. The last step returns the digest.
+    ///
+    /// # Errors
+    /// When the state is damaged or cannot be read, or a snapshot has replaced it.
+    pub fn step(&mut self) -> Result<Option<Digest>, StateError> {
+        self.read_on().map_err(classify)
+    }
+
+    fn read_on(&mut self) -> Result<Option<Digest>, StateError> {
+        let (view, hash) = (&mut self.view, &mut self.hash);
+        self.part = match &self.part {
+            Part::Versions(sum) => match sum_page(view)? {
+                Some(page) => Part::Versions(sum.wrapping_add(page)),
+                None => {
+                    hash.update(sum.to_be_bytes());
+                    Part::Keys(Bytes::new())
+                }
+            },
+            Part::Keys(after) => {
+                let end = view.counters.end_of(view.counters.revision);
+                let add = |key: &[u8], numbers: [i64; 5]| {
+                    frame(hash, [key, numbers.map(i64::to_be_bytes).as_flattened()]);
+                };
+                let last =
+                    view.read(|connection| key_index::visit_keys(connection, after, end, add))?;
+                last.map_or(Part::LeaseKeys((i64::MIN, Bytes::new())), Part::Keys)
+            }
+            Part::LeaseKeys(after) => {
+                let last =
+                    view.read(|connection| key_index::check_lease_keys(connection, after))?;
+                last.map_or(Part::Sql, Part::LeaseKeys)
+            }
+            Part::Sql => {
+                let Some(piece) = view.sql_piece(quorate_sql::Scope::Content)? else {
+                    return Ok(Some(finish(view, hash.clone())));
+                };
+                frame(hash, [piece.encode_to_vec()]);
+                Part::Sql
+            }
+        };
+        Ok(None)
+    }
+}
+
 impl Snapshots {
     /// Computes the digest of everything replicated, in many short reads.
     pub fn digest(&self) -> Result<Digest, StateError> {
-        let mut view = self.freeze()?;
-        let versions = sum_versions(&mut view)?;
-        let mut hash = Sha256::new();
-        hash.update(versions.to_be_bytes());
-        let counters = &view.counters;
-        for number in [
-            counters.revision,
-            counters.compacted,
-            counters.live,
-            counters.clock.cast_signed(),
-        ] {
-            hash.update(number.to_be_bytes());
+        let mut digester = self.digester()?;
+        loop {
+            if let Some(digest) = digester.step()? {
+                return Ok(digest);
+            }
         }
-        let records = &view.records;
-        frame(
-            &mut hash,
-            records.cluster.iter().map(Message::encode_to_vec),
-        );
-        frame(
-            &mut hash,
-            records.members.iter().map(Message::encode_to_vec),
-        );
-        frame(
-            &mut hash,
-            records.tombstones.iter().map(Message::encode_to_vec),
-        );
-        frame(&mut hash, records.tokens.iter().map(Message::encode_to_vec));
-        frame(&mut hash, records.trusted.iter().map(|ca| ca.to_vec()));
-        frame(
-            &mut hash,
-            records
-                .leases
-                .iter()
-                .map(|lease| {
-                    [lease.id.0, lease.ttl_seconds]
-                        .into_iter()
-                        .chain(lease.remaining_seconds)
-                })
-                .map(|numbers| numbers.flat_map(i64::to_be_bytes).collect::<Vec<u8>>()),
-        );
-        frame(&mut hash, records.alarms.iter().map(Message::encode_to_vec));
-        frame(
-            &mut hash,
-            view.applied
-                .membership
-                .iter()
-                .map(|(_, membership)| membership.encode_to_vec()),
-        );
-        let auth = &records.auth;
-        frame(&mut hash, [auth.settings.encode_to_vec()]);
-        let (users, roles) = (auth.users.values(), auth.roles.values());
-        frame(&mut hash, users.map(|user| user.encode_to_vec()));
-        frame(&mut hash, roles.map(|role| role.role.encode_to_vec()));
-        let counters = *counters;
-        while let Some(piece) = view.sql_piece(quorate_sql::Scope::Content)? {
-            frame(&mut hash, [piece.encode_to_vec()]);
-        }
-        Ok(Digest {
-            log_id: counters.log_id,
-            revision: Revision(counters.revision),
-            hash: first_half(hash),
+    }
+
+    /// Begins the digest of the last commit.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn digester(&self) -> Result<Digester, StateError> {
+        Ok(Digester {
+            view: self.freeze().map_err(classify)?,
+            part: Part::Versions(0),
+            hash: Sha256::new(),
         })
     }
 
@@ -148,34 +176,106 @@ impl Snapshots {
     }
 }
 
+/// A column that has another type than the node writes there is damage.
+fn classify(error: StateError) -> StateError {
+    use rusqlite::Error::{FromSqlConversionFailure, InvalidColumnType, QueryReturnedNoRows};
+    match error {
+        StateError::Database(DatabaseError::Sqlite {
+            source:
+                source @ (FromSqlConversionFailure(..) | InvalidColumnType(..) | QueryReturnedNoRows),
+            ..
+        }) => StateError::Damaged(format!("a row is malformed or missing ({source})")),
+        other => other,
+    }
+}
+
+/// Adds everything that has no versions.
+fn finish(view: &SnapshotView, mut hash: Sha256) -> Digest {
+    let counters = &view.counters;
+    for number in [
+        counters.revision,
+        counters.compacted,
+        counters.live,
+        counters.clock.cast_signed(),
+    ] {
+        hash.update(number.to_be_bytes());
+    }
+    let records = &view.records;
+    frame(
+        &mut hash,
+        records.cluster.iter().map(Message::encode_to_vec),
+    );
+    frame(
+        &mut hash,
+        records.members.iter().map(Message::encode_to_vec),
+    );
+    frame(
+        &mut hash,
+        records.tombstones.iter().map(Message::encode_to_vec),
+    );
+    frame(&mut hash, records.tokens.iter().map(Message::encode_to_vec));
+    frame(&mut hash, records.trusted.iter().map(|ca| ca.to_vec()));
+    frame(
+        &mut hash,
+        records
+            .leases
+            .iter()
+            .map(|lease| {
+                [lease.id.0, lease.ttl_seconds]
+                    .into_iter()
+                    .chain(lease.remaining_seconds)
+            })
+            .map(|numbers| numbers.flat_map(i64::to_be_bytes).collect::<Vec<u8>>()),
+    );
+    frame(&mut hash, records.alarms.iter().map(Message::encode_to_vec));
+    frame(
+        &mut hash,
+        view.applied
+            .membership
+            .iter()
+            .map(|(_, membership)| membership.encode_to_vec()),
+    );
+    let auth = &records.auth;
+    frame(&mut hash, [auth.settings.encode_to_vec()]);
+    let (users, roles) = (auth.users.values(), auth.roles.values());
+    frame(&mut hash, users.map(|user| user.encode_to_vec()));
+    frame(&mut hash, roles.map(|role| role.role.encode_to_vec()));
+    Digest {
+        log_id: counters.log_id,
+        revision: Revision(counters.revision),
+        hash: first_half(hash),
+    }
+}
+
 fn sum_versions(view: &mut SnapshotView) -> Result<u128, StateError> {
+    let mut pages = std::iter::from_fn(|| sum_page(view).transpose());
+    pages.try_fold(0_u128, |sum, page| Ok(sum.wrapping_add(page?)))
+}
+
+/// The sum of the next versions; `None` after the last.
+fn sum_page(view: &mut SnapshotView) -> Result<Option<u128>, StateError> {
     let counters = view.counters;
     // The sweep keeps the versions of the compacted revision, also those that it has replaced.
     let swept = counters.swept.min(counters.start_of(counters.compacted));
     let bound = counters.end_of(counters.compacted);
-    let mut sum = 0_u128;
-    loop {
-        let page = view.page(
-            crate::runtime::limit!("limit/snapshot.bytes", PAGE_BYTES),
-            |connection, row| {
-                let visible = row.position >= bound || row.version > 0;
-                let mut part = if visible { hash_version(&row) } else { 0 };
-                let supersedes = row.position >= swept && row.position < bound;
-                // A deletion up to the compacted revision was never added.
-                if supersedes
-                    && let Some(old) =
-                        SnapshotView::version(connection, row.prev)?.filter(|old| old.version > 0)
-                {
-                    part = part.wrapping_sub(hash_version(&old));
-                }
-                Ok(part)
-            },
-        )?;
-        if page.is_empty() {
-            return Ok(sum);
-        }
-        sum = page.into_iter().fold(sum, u128::wrapping_add);
-    }
+
+    let page = view.page(
+        crate::runtime::limit!("limit/snapshot.bytes", PAGE_BYTES),
+        |connection, row| {
+            let visible = row.position >= bound || row.version > 0;
+            let mut part = if visible { hash_version(&row) } else { 0 };
+            let supersedes = row.position >= swept && row.position < bound;
+            // A deletion up to the compacted revision was never added.
+            if supersedes
+                && let Some(old) =
+                    SnapshotView::version(connection, row.prev)?.filter(|old| old.version > 0)
+            {
+                part = part.wrapping_sub(hash_version(&old));
+            }
+            Ok(part)
+        },
+    )?;
+    Ok(page.into_iter().reduce(u128::wrapping_add))
 }
 
 fn hash_version(row: &Row) -> u128 {

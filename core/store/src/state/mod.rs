@@ -25,7 +25,7 @@
 //! | `space` | commands that free disk space, and the space in use |
 //! | `range`, `scan`, `reader`, `reader_pool`, `held_read` | reads |
 //! | `collected` | the bound on the memory of a read |
-//! | `snapshot_view`, `digest` | the state at one entry, read in pieces; comparing replicas |
+//! | `snapshot_view`, `digest`, `key_index` | the state at one entry, read in pieces; comparing replicas |
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
 //! | `audit` | compares memory with the database, for simulators |
@@ -67,6 +67,7 @@ mod feed;
 mod held_read;
 mod install;
 mod install_cache;
+mod key_index;
 mod key_set;
 mod keys;
 mod keyspace;
@@ -100,7 +101,7 @@ pub use cluster_time::cluster_time;
 pub use command::{FEATURE_LEVEL, FORMAT, check, command, decode, is_brief};
 pub use compact::Sweep;
 pub use counters::Applied;
-pub use digest::{Digest, KeyspaceHash};
+pub use digest::{DIGEST_FORMAT, Digest, Digester, KeyspaceHash};
 pub use error::{ReadError, Rejection, StateError};
 pub use feed::{Changes, Feed, LeaseChange, Subscription, event_weight};
 pub use install::{LONGEST_VALUE, Staged};
@@ -155,6 +156,10 @@ impl State {
         let connection = databases.writer(&LAYOUT, Synchronous::Normal, mode)?;
         install::drop_staged(&connection)?;
         let counters = Counters::read(&connection)?;
+        // This state may be older than one that the process had open before.
+        let _ = databases
+            .sql_pins
+            .horizon(counters.log_id.map_or(0, |id| id.index));
         let membership = counters::read_membership(&connection)?;
         let auth = Arc::new(Auth::read(&connection)?);
         let shared_auth = SharedAuth::default();

@@ -171,17 +171,20 @@ impl SnapshotView {
 
     /// Reads the next piece of the SQL databases; `None` after the last.
     pub(super) fn sql_piece(&mut self, scope: Scope) -> Result<Option<SqlPiece>, StateError> {
-        let (sql, installs) = (&mut self.sql, self.counters.installs);
-        if sql.databases().is_empty() {
+        if self.sql.databases().is_empty() {
             return Ok(None);
         }
-        self.reader.at_one_state(|connection| {
-            if Counters::read(connection)?.installs != installs {
-                let why = "the state was replaced by a received one meanwhile";
-                return Err(StateError::Snapshot(why.to_owned()));
-            }
-            Ok(sql.next_piece(connection, scope)?)
+        unless_replaced(&self.reader, &self.counters, |connection| {
+            Ok(self.sql.next_piece(connection, scope)?)
         })
+    }
+
+    /// Runs `read` in a transaction that also sees the writes since the view began.
+    pub(super) fn read<T>(
+        &self,
+        read: impl FnOnce(&Connection) -> Result<T, StateError>,
+    ) -> Result<T, StateError> {
+        unless_replaced(&self.reader, &self.counters, read)
     }
 
     /// Reads the next versions in order: at least one, and about `budget` bytes; an empty page is
@@ -191,12 +194,9 @@ impl SnapshotView {
         budget: usize,
         mut read: impl FnMut(&Connection, Row) -> Result<T, StateError>,
     ) -> Result<Vec<T>, StateError> {
-        let (next, end, installs) = (self.next, self.end, self.counters.installs);
+        let (next, end) = (self.next, self.end);
         let mut last = None;
-        let page = self.reader.at_one_state(|connection| {
-            if Counters::read(connection)?.installs != installs {
-                return Err(StateError::Snapshot("the state was replaced by a received one meanwhile".to_owned()));
-            }
+        let page = self.read(|connection| {
             let mut statement = connection.prepare_cached("SELECT position, prev, created, version, lease, key, value, shift FROM history WHERE position >= ?1 AND position < ?2 ORDER BY position")?;
             let mut rows = statement.query(params![next.0, end.0])?;
             let (mut page, mut bytes) = (Vec::new(), 0);
@@ -226,6 +226,21 @@ impl SnapshotView {
         let read = |row| Row::read(row, &mut BytesMut::new());
         rows.next()?.map(read).transpose()
     }
+}
+
+/// Runs `read` in one transaction, unless a snapshot has replaced the state that had `counters`.
+fn unless_replaced<T>(
+    reader: &Reader,
+    counters: &Counters,
+    read: impl FnOnce(&Connection) -> Result<T, StateError>,
+) -> Result<T, StateError> {
+    reader.at_one_state(|connection| {
+        if Counters::read(connection)?.installs != counters.installs {
+            let why = "the state was replaced by a received one meanwhile";
+            return Err(StateError::Snapshot(why.to_owned()));
+        }
+        read(connection)
+    })
 }
 
 fn records(connection: &Connection, reader: &Reader) -> Result<Records, StateError> {

@@ -2,8 +2,10 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::Connection;
+use rusqlite::ffi::SQLITE_IOERR_DATA;
 
 use super::database_error::DatabaseError;
 use super::sqlite::{Databases, Layout, Synchronous};
@@ -77,6 +79,11 @@ impl DatabaseConnection {
         }
     }
 
+    /// Whether the disk has ever failed a read of this connection.
+    pub(super) fn has_failed_read(&self) -> bool {
+        self.registration.has_failed_read.load(Ordering::Relaxed)
+    }
+
     /// Converts an error of this database.
     pub(super) fn error(&self, error: rusqlite::Error) -> DatabaseError {
         let Registration {
@@ -114,6 +121,7 @@ pub struct Registration {
     file: &'static str,
     /// Usual length of the write-ahead log.
     wal_pages: u32,
+    pub(super) has_failed_read: AtomicBool,
 }
 
 impl Registration {
@@ -123,6 +131,7 @@ impl Registration {
             databases,
             file: layout.file,
             wal_pages: layout.wal_bytes / layout.page_bytes,
+            has_failed_read: AtomicBool::new(false),
         }
     }
 
@@ -142,6 +151,7 @@ impl Registration {
             databases: databases.clone(),
             file,
             wal_pages: 0,
+            has_failed_read: AtomicBool::new(false),
         })
     }
 
@@ -209,7 +219,10 @@ pub fn quick_check(connection: &Connection, file: &str) -> Result<(), DatabaseEr
     } else {
         Err(DatabaseError::Corrupt {
             file: file.to_owned(),
-            detail,
+            detail: detail.lines().last().unwrap_or_default().replace(
+                &format!("error code={SQLITE_IOERR_DATA}"),
+                "It fails its checksum",
+            ),
         })
     }
 }

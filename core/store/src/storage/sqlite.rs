@@ -54,7 +54,7 @@ pub use super::checkpoint::{Checkpoint, Checkpointer};
 use super::connection::FileUse;
 pub use super::connection::{DatabaseConnection, Registration, quick_check, set_synchronous};
 pub use super::database_error::DatabaseError;
-use super::free_pages::Pages;
+use super::free_pages::{Pages, bytes_in_use};
 use super::page_checksums::{DamagedPages, PageChecksums};
 use super::vfs::{ChecksumVfs, reserve_checksums};
 use crate::metrics::{DISK_SECONDS, Histogram};
@@ -164,6 +164,23 @@ impl Databases {
         let copied = connection.execute("VACUUM INTO ?1", [&copy]);
         copied.map_err(|error| DatabaseError::new(&copy, error))?;
         Ok(is_damaged)
+    }
+
+    /// Reads every page that is in use through a new connection, in one transaction. Returns the
+    /// bytes of these pages.
+    ///
+    /// # Errors
+    /// When a page or the structure of the file is damaged, or the disk fails.
+    pub fn check_pages(&self, layout: &Layout) -> Result<u64, DatabaseError> {
+        let (connection, file) = (self.reader(layout)?, self.path(layout.file));
+        let checked = quick_check(&connection, &file);
+        // SQLite's check also reports a page that the disk has failed to read as damage.
+        if connection.has_failed_read() {
+            let source = std::io::Error::other("a page cannot be read");
+            return Err(DatabaseError::Io { file, source });
+        }
+        checked?;
+        bytes_in_use(&connection).map_err(|error| connection.error(error))
     }
 
     /// The free disk space that [`copy_to`](Self::copy_to) needs, in bytes.

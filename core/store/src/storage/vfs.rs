@@ -241,6 +241,10 @@ unsafe extern "C" fn read(
         let methods = methods(file);
         let code = methods.other.xRead.expect("every file reads")(file, out, size, offset);
         if !matches!(code, ffi::SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) {
+            methods
+                .registration
+                .has_failed_read
+                .store(true, Ordering::Relaxed);
             return code;
         }
         (methods, code, slice::from_raw_parts_mut(out.cast(), length))

@@ -612,6 +612,7 @@ fn elections_and_log(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         }],
         committed: Some(LogId { term: 2, index: 7 }),
         durable: Some(LogId { term: 2, index: 8 }),
+        digest: None,
         heartbeat_micros: 0,
     };
     let appended = |outcome| {

@@ -8,7 +8,10 @@ use quorate_base::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_base::proto::store::command::Body;
 use quorate_base::proto::store::snapshot_chunk::Content;
 use quorate_base::proto::store::{LeaseRevoke, SnapshotChunk};
-use quorate_store::state::{SnapshotReader, Staged, StateError, Sweep, command};
+use quorate_store::state::{
+    DIGEST_FORMAT, LAYOUT, SnapshotReader, Staged, StateError, Sweep, command,
+};
+use quorate_store::storage::sqlite::{OpenMode, Synchronous};
 
 use super::driver::{Driver, compact, delete, grant, log_id, put};
 use super::random::send;
@@ -383,4 +386,66 @@ fn a_snapshot_that_is_being_received_does_not_count_as_space_in_use() {
     assert!(receiver.state.usage().unwrap().bytes < 1 << 19);
     receiver.state.install().unwrap();
     assert!(receiver.state.usage().unwrap().bytes > 1 << 20);
+}
+
+/// The state of [`sender`] with a key on its lease.
+fn with_leased_key() -> Driver {
+    let mut driver = sender();
+    driver.apply(Body::Put(PutRequest {
+        key: "c".into(),
+        lease: 5,
+        ..PutRequest::default()
+    }));
+    driver
+}
+
+#[test]
+fn digest_changes_only_together_with_its_format() {
+    let digest = with_leased_key().state.snapshots().digest().unwrap();
+    assert_eq!((DIGEST_FORMAT, digest.to_string().as_str()), (1, "PINNED"));
+}
+
+#[test]
+fn writes_between_the_steps_of_a_digest_do_not_change_it() {
+    let mut driver = with_leased_key();
+    let expected = driver.state.snapshots().digest().unwrap();
+    let mut digester = driver.state.snapshots().digester().unwrap();
+    let found = loop {
+        driver.apply_all(&[put("a", "3"), put("b", "3"), delete("c"), put("d", "3")]);
+        driver.apply(compact(driver.state.revision().0));
+        driver.state.compact_step(100).unwrap();
+        if let Some(digest) = digester.step().unwrap() {
+            break digest;
+        }
+    };
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn row_changed_in_a_valid_page_is_damage_or_another_digest() {
+    for change in [
+        "DELETE FROM keys WHERE key = x'61'",
+        "UPDATE keys SET key = x'7a' WHERE key = x'61'",
+        "UPDATE keys SET head = head - 1",
+        "UPDATE keys SET created = 'text'",
+        "UPDATE history SET value = x'0000000000'",
+        "DELETE FROM history WHERE version = 2",
+        "UPDATE leases SET ttl = ttl + 1",
+        "DELETE FROM lease_keys",
+        "INSERT INTO lease_keys VALUES (5, x'61')",
+        "INSERT INTO users VALUES ('eve', x'00')",
+        "INSERT INTO sql_databases VALUES ('db', x'ff')",
+        "DELETE FROM mark",
+    ] {
+        let driver = with_leased_key();
+        let before = driver.state.snapshots().digest().unwrap();
+        let other = driver
+            .place()
+            .writer(&LAYOUT, Synchronous::Normal, OpenMode::MustExist);
+        other.unwrap().execute(change, []).unwrap();
+        match driver.state.snapshots().digest() {
+            Ok(after) => assert_ne!(after, before, "{change}"),
+            Err(error) => assert!(error.is_damage(), "{change}: {error}"),
+        }
+    }
 }

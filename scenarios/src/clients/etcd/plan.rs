@@ -123,7 +123,7 @@ impl Limits {
     /// Lowers each limit in half of all runs.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
-        let choices: [(&str, &[usize]); 19] = [
+        let choices: [(&str, &[usize]); 21] = [
             ("limit/batch.entries", &[2, 5]),
             ("limit/batch.held-bytes", &[1, 4 << 10]),
             ("limit/page.keys", &[1, 2, 5]),
@@ -145,6 +145,8 @@ impl Limits {
             ("limit/log.most-blocks", &[32]),
             ("limit/log.bytes", &[400 << 10]),
             ("limit/watch.progress-millis", &[100, 1_000]),
+            ("limit/scan.millis", &[1_000, 3_000]),
+            ("limit/digest.keys", &[3, 10]),
         ];
         let mut random = Random::new(seed);
         let drawn = choices.into_iter().filter_map(|(name, values)| {

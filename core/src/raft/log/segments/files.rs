@@ -169,6 +169,20 @@ impl Segments {
         self.open.lock().get(&number).cloned()
     }
 
+    /// The number of the oldest segment from `number` on.
+    pub(super) fn first_from(&self, number: u64) -> Option<u64> {
+        self.open
+            .lock()
+            .range(number..)
+            .next()
+            .map(|(number, _)| *number)
+    }
+
+    /// The content that a start would find under the name of `file`.
+    pub(super) fn content(&self, file: LogFile) -> Result<Option<Vec<u8>>, DatabaseError> {
+        read(&*self.disk, &self.directory, file)
+    }
+
     /// Whether a batch may go to the segment of this number.
     pub(super) fn is_prepared(&self, number: u64) -> bool {
         self.named.load(Ordering::SeqCst) >= number

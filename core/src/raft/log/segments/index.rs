@@ -21,6 +21,8 @@ pub(super) struct Index {
     indexes: Range<u64>,
     /// The term and the record of each of `indexes`.
     entries: VecDeque<(u64, Extent)>,
+    /// The end of the last batch of an open log. No byte before it changes any more.
+    pub(super) synced: Position,
 }
 
 /// The indexes of a log's entries after `record`, without regard to an entry that it adds.

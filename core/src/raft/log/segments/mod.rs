@@ -20,6 +20,7 @@
 //! | `replay.rs` | reads segments into an index, and tells damage from a torn end; pure |
 //! | `files.rs` | the files: how segments are prepared, retired and recycled |
 //! | `reader.rs` | reads entries, also those of a damaged log |
+//! | `scan.rs` | checks the files of an open log |
 //! | `tests.rs` | golden bytes, and damaged files |
 
 mod files;
@@ -27,6 +28,7 @@ mod format;
 mod index;
 mod reader;
 mod replay;
+mod scan;
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,6 +40,7 @@ use self::format::{Position, Record};
 use self::index::Index;
 pub use self::reader::{Inspection, SegmentReader};
 use self::replay::Damage;
+pub use self::scan::LogScan;
 use crate::ids::NodeId;
 use crate::raft::types::{Entry, LogId, Vote};
 use crate::runtime::{Disk, planted};
@@ -140,7 +143,7 @@ impl SegmentLog {
         if mode == OpenMode::CreateIfMissing {
             Segments::create_if_missing(&disk, databases.directory(), owner)?;
         }
-        let (segments, replayed) = Segments::read(disk, databases.directory())?;
+        let (segments, mut replayed) = Segments::read(disk, databases.directory())?;
         // Beside a foreign `log.head` each segment looks damaged, so the owner comes first.
         if !matches!(replayed.damage, Some(Damage::HeadMissing | Damage::Head)) {
             segments.check_owner(owner)?;
@@ -155,6 +158,7 @@ impl SegmentLog {
         segments.write(&current, at.offset, &batch)?;
         segments.sync(&current)?;
         segments.sync_names()?;
+        replayed.index.synced = at.plus(batch.len());
         let contents = replayed.index.contents();
         let segment_log = Self {
             segments: Arc::new(segments),
@@ -222,6 +226,7 @@ impl SegmentLog {
         self.segments.sync(&self.current)?;
         self.end = at.plus(batch.len());
         let mut index = self.index.lock();
+        index.synced = self.end;
         for (record, extent) in records.iter().zip(extents) {
             index.apply(record, extent);
         }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::Contents;
 use super::files::{Segment, Segments};
 use super::format::{Extent, Record};
 use super::index::Index;
+use super::{Contents, LogScan};
 use crate::raft::types::Entry;
 use crate::runtime::Disk;
 use crate::storage::sqlite::DatabaseError;
@@ -53,6 +53,12 @@ impl SegmentReader {
             }
         }
         Ok(entries)
+    }
+
+    /// Begins a check of all that is synced now.
+    #[must_use]
+    pub fn scan(&self) -> LogScan {
+        LogScan::new(Arc::clone(&self.segments), self.index.lock().synced)
     }
 
     /// Finds the records under the lock of the index, so that no segment is retired meanwhile.

@@ -122,8 +122,7 @@ impl Replay {
             None => synced.segment >= first,
         };
         if follows_damage {
-            let detail = format!("a synced batch before byte {} is lost", synced.offset);
-            self.note(Damage::Segment(synced.segment, detail));
+            self.note(lost_before(synced));
         }
         let records = opening.records(&self.head, at, bytes)?;
         if follows_damage {
@@ -153,6 +152,12 @@ impl Replay {
         Ok(())
     }
 
+    /// The first damage so far, in a log that is known to be synced up to `synced`.
+    pub(super) fn damage_before(&self, synced: Position) -> Option<Damage> {
+        let lost = || (self.end != Some(synced)).then(|| lost_before(synced));
+        self.found.damage.clone().or_else(lost)
+    }
+
     /// Ends the replay, and checks that no segment is missing at either end.
     pub(super) fn finish(mut self) -> Replayed {
         match self.segments {
@@ -168,4 +173,9 @@ impl Replay {
         }
         self.found
     }
+}
+
+fn lost_before(synced: Position) -> Damage {
+    let detail = format!("a synced batch before byte {} is lost", synced.offset);
+    Damage::Segment(synced.segment, detail)
 }

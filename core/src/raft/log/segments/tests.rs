@@ -333,3 +333,32 @@ fn any_file_that_is_missing_cut_swapped_or_noise_is_refused_by_name_and_left_as_
         open(ours.path(), OpenMode::MustExist).unwrap();
     }
 }
+
+#[test]
+fn scan_passes_beside_writes_and_recycling_and_finds_a_flipped_bit() {
+    let (directory, mut segment_log) = new_log();
+    let mut next = 0;
+    let mut grow = |segment_log: &mut SegmentLog, count, kept| {
+        for index in next..next + count {
+            write(segment_log, &[entries(1, index..index + 1)]);
+        }
+        next += count;
+        write(segment_log, &[Step::PurgeTo(log_id(1, next - kept))]);
+    };
+    grow(&mut segment_log, 120, 120);
+    let mut scan = segment_log.reader().scan();
+    assert_eq!(scan.step().unwrap(), None);
+    grow(&mut segment_log, 5, 10);
+    while scan.step().unwrap().is_none() {}
+    write(&mut segment_log, &[entries(1, 125..126)]);
+    for pattern in ["command 120.", "command 125.", "QRATLOG1"] {
+        let (file, intact) = flip(directory.path(), pattern.as_bytes());
+        let mut scan = segment_log.reader().scan();
+        let found = (0..10).find_map(|_| scan.step().err());
+        assert!(
+            matches!(found, Some(DatabaseError::Corrupt { .. })),
+            "{pattern}"
+        );
+        file.write_at(0, &intact).unwrap();
+    }
+}
