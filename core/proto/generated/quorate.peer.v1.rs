@@ -42,6 +42,8 @@ pub struct AppendRequest {
     pub acknowledged: ::core::option::Option<super::super::store::v1::LogId>,
     #[prost(uint64, tag = "80")]
     pub heartbeat_micros: u64,
+    #[prost(message, optional, tag = "50")]
+    pub digest: ::core::option::Option<DigestRequest>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
@@ -51,6 +53,8 @@ pub struct AppendResponse {
     pub held_micros: u64,
     #[prost(uint64, tag = "81")]
     pub sync_micros: u64,
+    #[prost(message, optional, tag = "50")]
+    pub digest: ::core::option::Option<DigestReport>,
     #[prost(oneof = "append_response::Outcome", tags = "1, 2, 3, 4")]
     pub outcome: ::core::option::Option<append_response::Outcome>,
 }
@@ -66,6 +70,41 @@ pub mod append_response {
         Conflict(super::Nothing),
         #[prost(message, tag = "4")]
         HigherVote(super::super::super::store::v1::Vote),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestRequest {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(message, optional, tag = "3")]
+    pub agreed: ::core::option::Option<StateDigest>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateDigest {
+    #[prost(fixed32, tag = "1")]
+    pub format: u32,
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestReport {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(oneof = "digest_report::Outcome", tags = "2, 3, 4")]
+    pub outcome: ::core::option::Option<digest_report::Outcome>,
+}
+/// Nested message and enum types in `DigestReport`.
+pub mod digest_report {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Outcome {
+        #[prost(message, tag = "2")]
+        Digest(super::StateDigest),
+        #[prost(message, tag = "3")]
+        Missed(super::Nothing),
+        #[prost(message, tag = "4")]
+        Failed(super::Nothing),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -339,6 +378,8 @@ pub struct ReportResponse {
     pub repair: ::core::option::Option<RepairReport>,
     #[prost(uint64, tag = "150")]
     pub cert_file_expires_ms: u64,
+    #[prost(bool, tag = "50")]
+    pub dropped_batch: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairReport {

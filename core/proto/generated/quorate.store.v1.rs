@@ -48,7 +48,7 @@ pub struct Command {
     pub caller: ::core::option::Option<Caller>,
     #[prost(
         oneof = "command::Body",
-        tags = "10, 11, 12, 13, 14, 15, 30, 31, 32, 33, 34, 35, 36, 37, 38, 70, 100, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 40, 41, 130"
+        tags = "10, 11, 12, 13, 14, 15, 30, 31, 32, 33, 34, 35, 36, 37, 38, 150, 70, 100, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 40, 41, 130"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -86,6 +86,8 @@ pub mod command {
         Recovery(super::Recovery),
         #[prost(message, tag = "38")]
         TrustSet(super::TrustSet),
+        #[prost(message, tag = "150")]
+        SkipRevisions(super::SkipRevisions),
         #[prost(message, tag = "70")]
         KeyChange(super::KeyChange),
         #[prost(message, tag = "100")]
@@ -347,6 +349,11 @@ pub struct Recovery {
     pub lost_nodes: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "4")]
     pub at_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkipRevisions {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustSet {
