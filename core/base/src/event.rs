@@ -51,6 +51,13 @@ pub enum Event {
         /// The revision of the keyspace after it.
         revision: i64,
     },
+    /// These revisions change no key. Every node reports the same for the same entry.
+    RevisionsSkipped {
+        /// The first of them.
+        first: i64,
+        /// The last of them.
+        last: i64,
+    },
     /// A snapshot replaced the state.
     Installed {
         /// The last entry that the snapshot covers.

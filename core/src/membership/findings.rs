@@ -97,6 +97,8 @@ pub enum Kind {
     NoCompaction,
     /// The database is near its quota.
     Quota,
+    /// A start has dropped the last batch of a log.
+    DroppedBatch,
     /// The cluster has two members.
     TwoMembers,
     /// The data are in exactly two failure domains.
@@ -144,7 +146,7 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
         let trouble = trouble(&node.name, &node.report).filter(|_| runs);
         found.extend([trouble.or_else(|| lost(node, runs)), settings(node)]);
         found.extend([lost_writes(node), second_copy(node), mended(node)]);
-        found.push(different(node));
+        found.extend([different(node), dropped_batch(status, node)]);
         // The report of any other member is out of date.
         if responds(node) {
             found.extend([disk(node), link(node), clock(node, usual_clock)]);
@@ -484,6 +486,17 @@ fn undecided(status: &Status) -> Option<Finding> {
     );
     let advice = "Start every member that is down. If that decides nothing, save a snapshot at each member, and restore the one with the right data";
     (!names.is_empty()).then(|| Finding::of_cluster(Kind::DifferentData, problem, advice))
+}
+
+fn dropped_batch(status: &Status, node: &NodeStatus) -> Option<Finding> {
+    node.report.dropped_batch.then(|| {
+let problem = "at its start, the last batch of its log was torn or damaged and was dropped";
+let advice = match node.role.votes() && status.voters.total == 1 {
+true => "That is harmless after a power cut. Otherwise the newest writes may be lost: check the disk, and restart the clients that cache keys",
+false => "That is harmless after a power cut. Otherwise check the disk",
+};
+Finding::of(node, Kind::DroppedBatch, problem.to_owned(), advice)
+})
 }
 
 fn disk(node: &NodeStatus) -> Option<Finding> {

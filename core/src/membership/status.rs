@@ -223,6 +223,9 @@ pub struct NodeReport {
     pub problem: Option<String>,
     /// Whether its disk is nearly full.
     pub disk_full: Option<bool>,
+    /// Whether it has lately dropped the last batch of its log. A finding shows that.
+    #[serde(skip)]
+    pub dropped_batch: bool,
     /// The duration of its last sync of the log, in milliseconds. With three voters, a write waits
     /// for the second fastest.
     pub sync_ms: Option<f64>,

@@ -27,6 +27,7 @@
 //! | `read_index.rs` | linearizable reads from any node |
 //! | `local_barrier.rs` | what a read waits for when it asks no other node |
 //! | `rollback/` | what a node does about disks that forget |
+//! | `dropped_batches.rs` | what follows when a start drops the last batch of the log |
 //! | `integrity/` | scans the files, and compares the members' states |
 //! | `leadership.rs` | the leader, and how leadership is transferred |
 //! | `reconfigure.rs` | changes of the membership |
@@ -38,6 +39,7 @@
 
 pub mod apply;
 pub mod convert;
+pub mod dropped_batches;
 mod instance;
 pub mod integrity;
 mod invariants;

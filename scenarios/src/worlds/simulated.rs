@@ -114,6 +114,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let mut calls = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
     let mut sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
     if let Ok(calls) = &mut calls {
+        calls.conditions.skipped = cluster.world().observer().skipped_revisions();
         calls.conditions.excuses = excuses(cluster.timeline(), &setup.options, time.progress);
         if let Some(sql) = &mut sql {
             sql.excuses = calls.excuses(SQL_FOLLOWS_WITHIN);

@@ -136,6 +136,7 @@ pub struct Ledger {
     highest_applied: EntryId,
     configurations: BTreeMap<u64, Configuration>,
     removed: BTreeSet<u64>,
+    pub(super) skipped: BTreeSet<(i64, i64)>,
     refused: BTreeSet<(HostId, u64)>,
     /// Machines with damaged disks, which need not keep their promises.
     excused: BTreeSet<HostId>,
@@ -300,6 +301,7 @@ impl Ledger {
                 let configuration = Configuration::told(*at, voters, standbys);
                 self.configurations.entry(at.1).or_insert(configuration);
             }
+            Event::RevisionsSkipped { first, last } => self.skipped.extend([(*first, *last)]),
             Event::Members { removed, .. } => self.removed.extend(removed),
             Event::RemovedNodeRefused { node } => {
                 self.refused.insert((host, *node));

@@ -289,6 +289,12 @@ impl InvariantObserver {
         self.inner.lock().ledger.standing(host).node
     }
 
+    /// The first and the last revision of each span that was skipped after a dropped batch.
+    #[must_use]
+    pub fn skipped_revisions(&self) -> Vec<(i64, i64)> {
+        self.inner.lock().ledger.skipped.iter().copied().collect()
+    }
+
     /// The highest index that any node has applied.
     #[must_use]
     pub fn highest_applied(&self) -> u64 {
@@ -355,6 +361,7 @@ fn kind(event: &Event) -> &'static str {
         Event::LogPurged { .. } => "log-purged",
         Event::Applied { .. } => "applied",
         Event::Installed { .. } => "installed",
+        Event::RevisionsSkipped { .. } => "revisions-skipped",
         Event::Led { .. } => "led",
         Event::Planned { .. } => "planned",
         Event::LogSetAside { .. } => "log-set-aside",

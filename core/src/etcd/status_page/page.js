@@ -92,7 +92,7 @@ function drawHeader({ node, status, kubernetes }) {
   say("detail", detail);
 }
 
-const MILD = /^(lost_member|mended|slow_disk|long_link|clock|certificate|no_compaction|quota|two_.*|settings)$/;
+const MILD = /^(lost_member|mended|slow_disk|long_link|clock|certificate|no_compaction|quota|dropped_batch|two_.*|settings)$/;
 
 // The node sends the most urgent finding first.
 function drawTrouble(status) {

@@ -121,6 +121,12 @@ impl NodeMetrics {
         let help = "How long commits to the state database took.";
         page.metric(name, Kind::Histogram, help)
             .add_histogram(&[], &databases.commit_times(state::LAYOUT.file));
+        let help = "Last batches of the Raft log that were torn or damaged at a start.";
+        page.counter(
+            "quorate_log_dropped_batches_total",
+            help,
+            self.node.replica.dropped_batches().count(),
+        );
         let name = "quorate_log_bytes";
         let bytes = self.node.replica.upkeep().log_bytes().unwrap_or_default();
         page.gauge(name, "Size of the entries in the Raft log.", bytes);

@@ -106,6 +106,7 @@ impl Inquiry {
             version: Some(printable(&report.version)),
             problem: (!report.problem.is_empty()).then(|| printable(&report.problem)),
             disk_full: Some(report.disk_full),
+            dropped_batch: report.dropped_batch,
             // A node that has synced nothing yet reports zero.
             sync_ms: Some(report.last_sync_micros)
                 .filter(|micros| *micros > 0)

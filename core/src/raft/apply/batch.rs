@@ -127,6 +127,7 @@ impl Batch {
             };
             if runtime::is_observed() {
                 events.extend(observe::of_entry(entry.id, command, membership, &response));
+                events.extend(observe::of_skip(&batch, command));
                 let sql = sql_before.zip(observe::sql_version(&batch, command)?);
                 events.extend(sql.and_then(|it| observe::of_sql(entry.id, command, &response, it)));
                 // One audit is enough, because checksums give all nodes the proposer's pages.

@@ -83,6 +83,18 @@ pub(super) fn of_entry(
     configured.into_iter().chain(token).chain(leases).collect()
 }
 
+/// The event of an entry that skips revisions.
+pub(super) fn of_skip(batch: &Batch<'_>, command: Option<&Command>) -> Option<Event> {
+    let Body::SkipRevisions(skip) = command?.body.as_ref()? else {
+        return None;
+    };
+    let last = batch.revision().0;
+    Some(Event::RevisionsSkipped {
+        first: last + 1 - i64::from(skip.count),
+        last,
+    })
+}
+
 /// The database that an SQL command names, as the batch has it now. `None` for other commands, and
 /// without a simulator.
 pub(super) fn sql_version(

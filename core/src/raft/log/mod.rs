@@ -79,6 +79,7 @@ struct LogShared {
     me: NodeId,
     memory: Mutex<Memory>,
     reader: SegmentReader,
+    dropped: Option<segments::DroppedBatch>,
     /// Wakes the writer.
     queued: Notify,
     /// Changes after each write.
@@ -129,6 +130,7 @@ impl Log {
         });
         let shared = Arc::new(LogShared {
             me,
+            dropped: contents.dropped,
             memory: Mutex::new(Memory::new(contents)),
             reader: segment_log.reader(),
             queued: Notify::new(),
@@ -189,6 +191,11 @@ impl Log {
     /// Begins a check of the files.
     pub(super) fn scan(&self) -> segments::LogScan {
         self.handle.shared.reader.scan()
+    }
+
+    /// The batch that was left out when the log was opened.
+    pub(super) fn dropped(&self) -> Option<segments::DroppedBatch> {
+        self.handle.shared.dropped
     }
 
     /// The last log id.

@@ -37,6 +37,7 @@ impl Replica {
             readers,
             unmoved,
         } = OpenStores::open(&self.databases, stores, node).await?;
+        let skips_revisions = self.dropped.note(&log)?;
         state.show_auth(self.auth.clone());
         let state = Arc::new(Mutex::new(state));
         let known = log.committed().map_or(0, |id| id.index);
@@ -66,6 +67,11 @@ impl Replica {
         let raft = NodeRaft::new(node, Arc::new(config), network, log.clone(), machine);
         let raft = with_pace(Arc::clone(self.peers.pace()), raft).await;
         let raft = raft.map_err(StartError::raft)?;
+        if skips_revisions {
+            let skip =
+                Arc::clone(&self.dropped).skip(raft.clone(), log.clone(), self.pause.begin());
+            drop(runtime::spawn(skip));
+        }
         let backoff = timing.floor() / 2;
         let read_index = ReadIndex::new(
             raft.clone(),

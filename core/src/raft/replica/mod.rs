@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::apply::snapshot::Incoming;
 use super::apply::state_machine::Progress;
+use super::dropped_batches::DroppedBatches;
 use super::instance::{CurrentInstance, Instance};
 use super::integrity::own_digest::OwnDigest;
 use super::leadership::Leadership;
@@ -59,6 +60,7 @@ pub struct Replica {
     leadership: Leadership,
     reconfigure: Reconfigure,
     upkeep: Upkeep,
+    dropped: Arc<DroppedBatches>,
     /// The users of the etcd API, also while Raft is being started again.
     auth: SharedAuth,
     /// Open from the first start on, so that reads go on while Raft is being started again.
@@ -91,6 +93,7 @@ impl Replica {
             rollback_check: RollbackCheck::new(Arc::clone(&instance), Arc::clone(&peers)),
             leadership: Leadership::new(Arc::clone(&instance), Arc::clone(&peers), pause.clone()),
             reconfigure: Reconfigure::new(Arc::clone(&instance)),
+            dropped: DroppedBatches::new(databases.directory(), Arc::clone(&peers)),
             upkeep: Upkeep::new(Arc::clone(&instance)),
             databases,
             peers,
@@ -136,6 +139,12 @@ impl Replica {
     #[must_use]
     pub fn problem(&self) -> &Problem {
         &self.problem
+    }
+
+    /// The last batches of the log that starts have dropped.
+    #[must_use]
+    pub fn dropped_batches(&self) -> &DroppedBatches {
+        &self.dropped
     }
 
     /// The other nodes.
@@ -477,6 +486,7 @@ impl Replica {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             problem: self.problem.reason().or(stalled).unwrap_or_default(),
             disk_full: self.problem.is_full(),
+            dropped_batch: self.dropped.is_recent(),
             compares_memory: self.raft().is_some() && !self.rollback_check.passed(),
             wall_ms: runtime::wall().millis(),
             ..peer::ReportResponse::default()

@@ -15,7 +15,7 @@ use super::counters::Counters;
 use super::error::{Rejection, StateError};
 use super::keys;
 use super::kubernetes;
-use super::position::HIGHEST_JUMP;
+use super::position::{HIGHEST_JUMP, Position};
 use super::response::SystemResponse;
 use super::snapshot_view::Records;
 use crate::proto::store::command::Body;
@@ -51,6 +51,7 @@ pub(super) fn apply(
         Body::TokenAdd(command) => system.add_token(command),
         Body::TokenRevoke(command) => system.revoke_token(command),
         Body::Recovery(command) => system.recover(command),
+        Body::SkipRevisions(command) => system.skip_revisions(command.count),
         Body::TrustSet(command) => system.trust(command),
         Body::KeyChange(command) => system.change_keys(command),
         Body::KubernetesChange(command) => system.change_kubernetes(command),
@@ -307,6 +308,16 @@ impl System<'_> {
             }
         }
         self.counters.jump(revision);
+        Ok(SystemResponse::Done)
+    }
+
+    /// Unlike the jump of a recovery, this compacts nothing. So watches and old reads go on.
+    fn skip_revisions(&mut self, count: u32) -> Result<SystemResponse, Failure> {
+        let revision = self.counters.revision + i64::from(count);
+        if revision - self.counters.shift > Position::LAST_STEP / 2 {
+            return Err(Rejection::RecoveryOutdated.into());
+        }
+        self.counters.revision = revision;
         Ok(SystemResponse::Done)
     }
 

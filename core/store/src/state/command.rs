@@ -10,7 +10,7 @@ use crate::proto::store::{Command, LogId, Target, command::Body};
 pub const FORMAT: u32 = 1;
 
 /// The newest kind of command that this version understands.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// Puts a command into its envelope.
 #[must_use]
@@ -24,6 +24,7 @@ pub fn command(body: Body) -> Command {
         feature_level: match &body {
             Body::KubernetesChange(_) => super::kubernetes::FEATURE_LEVEL,
             Body::Sql(_) => 3,
+            Body::SkipRevisions(_) => 4,
             _ if is_of_level_2 => 2,
             _ => 1,
         },
@@ -118,6 +119,7 @@ pub(super) fn target(body: &Body) -> Target {
         | Body::TokenRevoke(_)
         | Body::Recovery(_)
         | Body::TrustSet(_)
+        | Body::SkipRevisions(_)
         | Body::KeyChange(_)
         | Body::KubernetesChange(_)
         | Body::Alarm(_) => Target::System,

@@ -21,6 +21,8 @@ pub const MEMBER_VIEW: &str = "members.view";
 pub const JOIN_ATTEMPT: &str = "join-attempt.json";
 /// Names the newest segment of the Raft log. It is written last when a log is created.
 pub const LOG_HEAD: &str = "log.head";
+/// The number of revisions that the only voter has yet to skip, after it has dropped a batch.
+pub const LOG_DROPPED: &str = "log.dropped";
 /// The database of the applied state.
 pub const STATE_DATABASE: &str = "state.db";
 /// Locked by the process that uses the directory.
@@ -76,7 +78,10 @@ impl LogFile {
 /// Whether a file of this name belongs to the log or the state. Prefixes count, as in [`is_ours`].
 #[must_use]
 pub fn is_store(name: &str) -> bool {
-    name.starts_with(STATE_DATABASE) || name.starts_with(LOG_HEAD) || LogFile::of(name).is_some()
+    name.starts_with(STATE_DATABASE)
+        || name.starts_with(LOG_HEAD)
+        || name.starts_with(LOG_DROPPED)
+        || LogFile::of(name).is_some()
 }
 
 /// Whether a node creates files of this name. Prefixes count, because SQLite and atomic

@@ -787,6 +787,7 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         disk_full: true,
         holds_log: true,
         compares_memory: true,
+        dropped_batch: false,
         cert_file_expires_ms: 0,
         keys: None,
     };

@@ -73,7 +73,10 @@ pub struct Conditions {
     pub retention: Option<i64>,
     /// The revision at the beginning.
     pub revision: i64,
-    /// The keys at that revision.
+    /// The first and the last revision of each span that the servers have left without a change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<(i64, i64)>,
+    /// The keys at the beginning.
     pub keys: Vec<KeyValue>,
     /// Every member knows for good what was acknowledged before this time.
     pub prepared: Time,

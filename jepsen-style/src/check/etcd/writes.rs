@@ -50,6 +50,13 @@ pub(super) fn replay(judge: &mut Judge<'_>) -> Result<(), Wrong> {
                 at: *at,
                 text,
             })?
+        } else if judge
+            .conditions
+            .skipped
+            .iter()
+            .any(|it| (it.0..=it.1).contains(&revision))
+        {
+            Vec::new()
         } else {
             return Ok(());
         };

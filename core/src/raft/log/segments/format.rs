@@ -30,6 +30,8 @@ const MAGIC: &[u8; 8] = b"QRATLOG1";
 const FRAME_BYTES: usize = 9;
 /// The bytes of an opening record.
 const OPENING_BYTES: usize = FRAME_BYTES + 4 * 8;
+/// The bytes of an entry without a command: its id and two lengths.
+const LEAST_ENTRY_BYTES: usize = FRAME_BYTES + 2 * 8 + 2 * 4;
 
 const OPENING: u8 = 1;
 const BEGIN: u8 = 2;
@@ -252,6 +254,23 @@ impl Opening {
         let is_whole = u64::from(digest.finalize()) == self.digest;
         is_whole.then_some(records)
     }
+}
+
+/// If `bytes` begin with a damaged batch that followed `synced`, the most entries that it had.
+/// Either its opening record or the record behind that has to be valid.
+pub(super) fn remains(log: &Header, at: Position, synced: Position, bytes: &Bytes) -> Option<u32> {
+    let length = if let Some(opening) = Opening::decode(log, at, bytes) {
+        (opening.synced == synced).then_some(opening.bytes)?
+    } else {
+        let end_of = |start: &usize| {
+            let rest = (*start < bytes.len()).then(|| bytes.slice(*start..))?;
+            Some(start + FRAME_BYTES + unframe(log, at.plus(*start), &rest)?.2.len())
+        };
+        std::iter::successors(end_of(&OPENING_BYTES), end_of).last()?
+    };
+    Some(
+        u32::try_from(length.saturating_sub(OPENING_BYTES) / LEAST_ENTRY_BYTES).unwrap_or(u32::MAX),
+    )
 }
 
 /// About the bytes of a batch of `records`.

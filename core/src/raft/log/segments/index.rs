@@ -137,6 +137,7 @@ impl Index {
             committed: self.committed.min(last),
             peer_positions: self.peers.clone().into_iter().collect(),
             bytes: self.bytes(),
+            dropped: None,
         }
     }
 }

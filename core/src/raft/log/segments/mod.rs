@@ -99,6 +99,17 @@ impl Piggyback {
     }
 }
 
+/// A last batch that is torn or damaged. The next write may overwrite it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DroppedBatch {
+    /// So many entries fit into its bytes.
+    pub most_entries: u32,
+    /// The number of its segment.
+    pub segment: u64,
+    /// Its first byte there.
+    pub offset: u64,
+}
+
 /// The contents of a log when it is opened.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
@@ -114,6 +125,8 @@ pub struct Contents {
     pub peer_positions: Vec<(NodeId, PeerPosition)>,
     /// The bytes of the entries, with the padding between them.
     pub bytes: u64,
+    /// The batch that [`SegmentLog::open`] has left out.
+    pub dropped: Option<DroppedBatch>,
 }
 
 /// The writing half.
@@ -159,7 +172,10 @@ impl SegmentLog {
         segments.sync(&current)?;
         segments.sync_names()?;
         replayed.index.synced = at.plus(batch.len());
-        let contents = replayed.index.contents();
+        let contents = Contents {
+            dropped: replayed.dropped,
+            ..replayed.index.contents()
+        };
         let segment_log = Self {
             segments: Arc::new(segments),
             index: Arc::new(Mutex::new(replayed.index)),

@@ -14,7 +14,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::format::{Extent, Header, Opening, Position, Record};
+use super::DroppedBatch;
+use super::format::{Extent, Header, Opening, Position, Record, remains};
 use super::index::{Index, remaining};
 use crate::ids::NodeId;
 
@@ -40,6 +41,8 @@ pub(super) struct Replayed {
     pub(super) earlier: Vec<Index>,
     /// The last valid batch, with its padding. A log without damage has one.
     pub(super) last_batch: (Position, Vec<u8>),
+    /// The invalid batch behind the last valid one.
+    pub(super) dropped: Option<DroppedBatch>,
     /// The first damage.
     pub(super) damage: Option<Damage>,
 }
@@ -87,6 +90,10 @@ impl Replay {
         while at.offset < file.len() as u64 {
             let rest = file.slice(at.offset as usize..);
             let bytes = self.batch(at, &rest, first);
+            self.found.dropped = match bytes {
+                Some(_) => None,
+                None => self.found.dropped.max(self.dropped(at, &rest)),
+            };
             last = bytes.map(|bytes| (at, rest.slice(..bytes))).or(last);
             at = at.plus(self.head.padded(bytes.unwrap_or(1)));
         }
@@ -95,6 +102,18 @@ impl Replay {
             batch.resize(self.head.padded(batch.len()), 0);
             self.found.last_batch = (at, batch);
         }
+    }
+
+    /// The invalid batch that `bytes` begin with, if the next batch belongs at `at`.
+    fn dropped(&self, at: Position, bytes: &Bytes) -> Option<DroppedBatch> {
+        let end = self
+            .end
+            .filter(|end| at == *end || at == self.head.first_batch(end.segment + 1))?;
+        Some(DroppedBatch {
+            most_entries: remains(&self.head, at, end, bytes)?,
+            segment: at.segment,
+            offset: at.offset,
+        })
     }
 
     fn check_header(&self, segment: u64, file: &[u8]) -> Result<(), String> {

@@ -163,6 +163,17 @@ fn any_flipped_bit_is_damage_or_drops_the_last_batch_or_is_in_padding() {
     for (at, bit) in (0..file.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
         let mut rotten = file.clone();
         rotten[at] ^= 1 << bit;
+        let mut again = Replay::new(HEAD);
+        again.segment(1, &Bytes::copy_from_slice(&rotten));
+        let dropped = again
+            .finish()
+            .dropped
+            .map(|it| (it.offset as usize, it.most_entries));
+        assert_eq!(
+            dropped,
+            (at >= two.len() && !is_padding(at)).then_some((two.len(), 2)),
+            "{at}"
+        );
         match replay(&rotten) {
             found if is_padding(at) => assert_eq!(found, (Some(log_id(1, 5)), None), "{at}"),
             found if at >= two.len() => assert_eq!(found, (Some(log_id(1, 3)), None), "{at}"),
