@@ -44,6 +44,19 @@ pub struct Judgement {
 /// run.
 #[must_use]
 pub fn judge(setup: &Setup<'_>, evidence: &Evidence) -> Judgement {
+    let first = judge_one_history(setup, evidence);
+    let sequel = evidence
+        .sequel
+        .as_ref()
+        .map(|it| judge_one_history(setup, it));
+    match sequel.map(|sequel| (first.report.verdict, sequel.report.verdict, sequel)) {
+        None | Some((Verdict::Fail, ..) | (_, Verdict::Pass, _)) => first,
+        Some((.., sequel)) => sequel,
+    }
+}
+
+/// Judges the part of a run before a disaster, or the part after it.
+fn judge_one_history(setup: &Setup<'_>, evidence: &Evidence) -> Judgement {
     let mut parts = BTreeMap::from([("invariants".to_owned(), invariants(evidence))]);
     let mut of_clients = Vec::new();
     let calls = evidence.history.clone().and_then(|history| {

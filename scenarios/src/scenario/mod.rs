@@ -99,7 +99,7 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "is_default")]
     pub expect: Expect,
     /// A disaster that strikes after the cluster has converged and the clients have ended:
-    /// `lost-quorum` or `lost-cluster`.
+    /// `lost-quorum` or `lost-cluster`. New clients and the same faults follow it.
     pub disaster: Option<Disaster>,
     /// Names of counts. Faults go on until one of them is above zero, and a run without any shows
     /// nothing. Without marks, any of the scenario's faults will do.

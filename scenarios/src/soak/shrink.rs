@@ -19,7 +19,7 @@ use crate::clients::etcd::stated;
 use crate::run::{Run, run};
 use crate::scenario::engine::EngineName;
 use crate::scenario::{Branch, Expect, Faults, RequestKind, Scenario, Setup, Sql};
-use crate::worlds::evidence::FaultPhase;
+use crate::worlds::evidence::with_listed_faults;
 
 /// So few operations are read at a glance.
 const FEW: u64 = 10;
@@ -90,29 +90,6 @@ pub fn shrink(
         }
     }
     Some(search.finish(certain_from))
-}
-
-/// The scenario that states all faults of a run and draws none. With the same seed it has that run.
-#[must_use]
-pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) -> Scenario {
-    let (options, mut scenario) = (scenario.options(seed), scenario.clone());
-    scenario.cluster.nodes = Some(options.nodes);
-    scenario.cluster.reserve = Some(options.reserve);
-    scenario.cluster.domains = Some(options.domains);
-    scenario.cluster.kubernetes = options.kubernetes;
-    scenario.cluster.standbys = options.standbys.try_into().ok();
-    scenario.faults = Faults {
-        drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
-        aimed: Some(false),
-        ..Faults::default()
-    };
-    scenario.listed.clone_from(&faults.injected);
-    scenario.listed.sort_by_key(|fault| fault.at);
-    scenario.points.clone_from(&faults.points);
-    let times = faults.injected.iter().map(|fault| fault.at);
-    let times = times.chain(faults.points.iter().map(|point| point.at));
-    scenario.time.faults = times.fold(scenario.time.faults, Duration::max);
-    scenario
 }
 
 /// The ways in which a run has failed, each in a few words that hold no number or name. A broken

@@ -8,9 +8,10 @@ use quorate_jepsen_style::history::History;
 use quorate_sim::determinism::Recording;
 use quorate_sim::log::LogLine;
 use quorate_sim::progress::Stall;
+use quorate_sim::seed::Seed;
 
 use crate::clients::sql::Record;
-use crate::scenario::{Listed, ListedPoint};
+use crate::scenario::{Faults, Listed, ListedPoint, Scenario};
 
 /// The facts by which a run is judged. All times are on the clock of the trace.
 #[derive(Debug, Clone)]
@@ -43,6 +44,8 @@ pub struct Evidence {
     pub told: BTreeMap<String, u64>,
     /// Whether the servers were etcd, which is judged for safety alone.
     pub is_etcd: bool,
+    /// The same facts for the clients and faults after a recovery or a restore.
+    pub sequel: Option<Box<Self>>,
 }
 
 impl Evidence {
@@ -64,6 +67,7 @@ impl Evidence {
             fired: BTreeMap::new(),
             told: BTreeMap::new(),
             is_etcd: false,
+            sequel: None,
         }
     }
 
@@ -85,6 +89,29 @@ pub struct FaultPhase {
     pub points: Vec<ListedPoint>,
     /// The steps and pairs of steps, each with its first time in milliseconds.
     pub reached: BTreeMap<String, u64>,
+}
+
+/// The scenario that states all faults of a run and draws none. With the same seed it has that run.
+#[must_use]
+pub fn with_listed_faults(scenario: &Scenario, seed: Seed, faults: &FaultPhase) -> Scenario {
+    let (options, mut scenario) = (scenario.options(seed), scenario.clone());
+    scenario.cluster.nodes = Some(options.nodes);
+    scenario.cluster.reserve = Some(options.reserve);
+    scenario.cluster.domains = Some(options.domains);
+    scenario.cluster.kubernetes = options.kubernetes;
+    scenario.cluster.standbys = options.standbys.try_into().ok();
+    scenario.faults = Faults {
+        drift: Some(options.drift_per_million).filter(|drift| *drift > 0),
+        aimed: Some(false),
+        ..Faults::default()
+    };
+    scenario.listed.clone_from(&faults.injected);
+    scenario.listed.sort_by_key(|fault| fault.at);
+    scenario.points.clone_from(&faults.points);
+    let times = faults.injected.iter().map(|fault| fault.at);
+    let times = times.chain(faults.points.iter().map(|point| point.at));
+    scenario.time.faults = times.fold(scenario.time.faults, Duration::max);
+    scenario
 }
 
 /// What a reader needs beside the evidence to follow a run. No verdict depends on it.

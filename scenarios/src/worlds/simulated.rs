@@ -23,13 +23,13 @@ use quorate_sim::options::Tls;
 use quorate_sim::trace::{Detail, Digest, Keep, Place};
 use quorate_sim::world::{Pending, SimulatedTime, SimulatedWorld, World, simulate};
 
-use crate::clients::etcd::{CERTIFIED, Endpoint, Limits, Target, Traffic};
+use crate::clients::etcd::{CERTIFIED, Endpoint, Limits, REGISTERS, Target, Traffic};
 use crate::clients::heal::Heal;
 use crate::clients::sql;
 use crate::scenario::{self, Expect, ListedPoint, Setup};
 use crate::worlds::breach::{breaches, standing};
 use crate::worlds::disturb::{ClusterUnderTest as _, disturb};
-use crate::worlds::evidence::{Evidence, FaultPhase, Transcript};
+use crate::worlds::evidence::{Evidence, FaultPhase, Transcript, with_listed_faults};
 use crate::worlds::excuses::excuses;
 use crate::worlds::reached::reached;
 
@@ -57,7 +57,10 @@ pub(crate) fn perform<E: Engine>(setup: &Setup<'_>, keep: Keep) -> (Evidence, Tr
 
         let mut cluster = Cluster::plug(world, setup.options.clone());
         let mut evidence = match cluster.form(FORMS_WITHIN) {
-            Ok(()) => test(&mut cluster, setup, limits),
+            Ok(()) => {
+                let first = test(&mut cluster, setup, limits.clone(), None);
+                after_disaster(&mut cluster, setup, limits, first)
+            }
             Err(reason) => Evidence::unformed(&reason.to_string()),
         };
         observe(&mut cluster, &mut evidence);
@@ -79,8 +82,13 @@ pub(crate) fn perform<E: Engine>(setup: &Setup<'_>, keep: Keep) -> (Evidence, Tr
     })
 }
 
-/// Performs the phases of a run on a cluster that has formed.
-fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limits) -> Evidence {
+/// Performs the phases of a run on a cluster that has formed, and may be `compacted` already.
+fn test<E: Engine>(
+    cluster: &mut Cluster<'_, E>,
+    setup: &Setup<'_>,
+    limits: Limits,
+    compacted: Option<i64>,
+) -> Evidence {
     let (scenario, time, heal) = (setup.scenario, setup.times(), Heal::default());
     let first_voters = voters(cluster.world());
 
@@ -114,6 +122,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let mut calls = history.unwrap_or_else(|| Err("the clients did not end".to_owned()));
     let mut sql = sql.map(|sql| sql.finish(cluster, time.clients_end_within()));
     if let Ok(calls) = &mut calls {
+        calls.conditions.compacted = compacted;
         calls.conditions.skipped = cluster.world().observer().skipped_revisions();
         calls.conditions.excuses = excuses(cluster.timeline(), &setup.options, time.progress);
         if let Some(sql) = &mut sql {
@@ -143,7 +152,7 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
     let stuck = converged.err().map(|why| format!("after the heal: {why}"));
     let promoted = voters(cluster.world()).difference(&first_voters).count() as u64;
     let promoted = (promoted > 0).then(|| (ROLE_CHANGED.to_owned(), promoted));
-    let mut evidence = Evidence {
+    Evidence {
         sql,
         asked_since,
         healed_at,
@@ -152,12 +161,39 @@ fn test<E: Engine>(cluster: &mut Cluster<'_, E>, setup: &Setup<'_>, limits: Limi
         faults,
         fired: promoted.into_iter().collect(),
         ..Evidence::of(history, stuck)
-    };
-    if let Some(disaster) = scenario.disaster.filter(|_| evidence.stuck.is_none()) {
-        let overcome = cluster.overcome(disaster, time.converge).err();
-        evidence.stuck = overcome.map(|why| format!("after the disaster: {why}"));
     }
-    evidence
+}
+
+/// Lets the disaster of a scenario strike, and performs the phases again on the new cluster.
+///
+/// The faults of the `first` part strike again. So a file that lists them has the same run, which
+/// shrinking needs.
+fn after_disaster<E: Engine>(
+    cluster: &mut Cluster<'_, E>,
+    setup: &Setup<'_>,
+    limits: Limits,
+    mut first: Evidence,
+) -> Evidence {
+    let has_converged = first.stuck.is_none() && first.history.is_ok();
+    let Some(disaster) = setup.scenario.disaster.filter(|_| has_converged) else {
+        return first;
+    };
+    let overcome = cluster.overcome(disaster, setup.times().converge);
+    match overcome.and_then(|()| cluster.clear_for_new_clients(REGISTERS)) {
+        Ok(compacted) => {
+            let mut scenario = with_listed_faults(setup.scenario, setup.seed, &first.faults);
+            scenario.branches.clear();
+            let again = Setup {
+                ends_early: setup.ends_early,
+                ..Setup::new(&scenario, setup.seed, setup.world)
+            };
+            let mut sequel = test(cluster, &again, limits, Some(compacted));
+            observe(cluster, &mut sequel);
+            first.sequel = Some(Box::new(sequel));
+        }
+        Err(why) => first.stuck = Some(format!("after the disaster: {why}")),
+    }
+    first
 }
 
 /// Lets the faults and the fault points strike for their time.
@@ -214,7 +250,9 @@ fn start_clients<E: Engine>(
         }
     };
     let world = cluster.world();
-    world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
+    if !world.hosts().contains(&CLIENTS) {
+        world.plug(CLIENTS, Arc::new(|| Box::pin(async {})));
+    }
     let _ = world.start(CLIENTS);
     // A fault that delays two responses in a row looks like a long link for a while.
     let slowest_heartbeat = match faults.is_empty() {

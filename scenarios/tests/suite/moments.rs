@@ -3,7 +3,7 @@
 #![expect(clippy::expect_used, reason = "a missing event is a failed test")]
 
 use quorate_reports::Verdict;
-use quorate_scenarios::soak::shrink::with_listed_faults;
+use quorate_scenarios::worlds::evidence::with_listed_faults;
 use quorate_scenarios::{EngineName, Run, Scenario, Setup, run};
 use quorate_sim::seed::Seed;
 use quorate_sim::trace::Keep;

@@ -5,11 +5,16 @@ use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate::etcd_file::{Export, Import, Sealing};
 use quorate::node::config::NodeConfig;
 use quorate::node::recover::StoppedNode;
 use quorate::node::restore::restore;
-use quorate::proto::etcdserverpb::RangeRequest;
+use quorate::proto::etcdserverpb::{
+    AuthRoleDeleteRequest, AuthUserDeleteRequest, DeleteRangeRequest, RangeRequest,
+};
+use quorate::proto::store::LeaseRevoke;
+use quorate::proto::store::command::Body;
 use quorate::runtime;
 use quorate::state::Reader;
 use quorate::storage::data_dir::Directory;
@@ -134,6 +139,52 @@ impl<E: Engine> Cluster<'_, E> {
         }
         self.world.count(Place::Host(first), count, String::new());
         self.converge(bound).map_err(text)
+    }
+
+    /// Removes what the model of new clients cannot inherit: users, roles, leases, the keys of
+    /// `folder`, and the SQL databases but that of the probes. Returns the compacted revision.
+    ///
+    /// # Errors
+    /// When the leader does not take a command.
+    pub fn clear_for_new_clients(&mut self, folder: &str) -> Result<i64, String> {
+        let mut commands = vec![Body::DeleteRange(DeleteRangeRequest {
+            key: format!("{folder}/").into(),
+            range_end: format!("{folder}0").into(),
+            prev_kv: false,
+        })];
+        let cleared = self.on(
+            self.leader().ok_or("there is no leader")?,
+            |replica| async move {
+                let (auth, readers) = (replica.auth(), replica.readers().await.ok()??);
+                commands.extend(
+                    auth.user_names()
+                        .cloned()
+                        .map(|name| Body::UserDelete(AuthUserDeleteRequest { name })),
+                );
+                commands.extend(
+                    auth.role_names()
+                        .cloned()
+                        .map(|role| Body::RoleDelete(AuthRoleDeleteRequest { role })),
+                );
+                for lease in readers.with(Reader::leases).ok()? {
+                    commands.push(Body::LeaseRevoke(LeaseRevoke {
+                        id: lease.id.0,
+                        ..LeaseRevoke::default()
+                    }));
+                }
+                commands.extend(super::sql::removals(&readers)?);
+                let responses =
+                    join_all(commands.into_iter().map(|body| replica.command(body))).await;
+                responses
+                    .iter()
+                    .all(Result::is_ok)
+                    .then_some(replica.feed()?.compacted().0)
+            },
+        );
+        cleared
+            .ok()
+            .flatten()
+            .ok_or("the leader has not cleared the store".to_owned())
     }
 
     fn contents(&mut self, host: HostId) -> Result<Contents, String> {

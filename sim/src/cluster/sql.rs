@@ -9,6 +9,9 @@ use std::time::Duration;
 use quorate::node::NodeHandle;
 use quorate::node::config::{SqlAddress, SqlConfig};
 use quorate::proto::admin::{ManageSqlRequest, SqlTask};
+use quorate::proto::store::SqlCommand;
+use quorate::proto::store::command::Body;
+use quorate::proto::store::sql_command::Action;
 use quorate::runtime::{self, Access, BoxFuture};
 use quorate::sql::{PAGE_BYTES, Pages as _, store};
 use quorate::state::reader_pool::Readers;
@@ -178,6 +181,10 @@ impl<E: Engine> Cluster<'_, E> {
     /// # Errors
     /// When the database of the probes cannot be created.
     pub fn probe_sql(&mut self) -> Result<(), String> {
+        // After a disaster, the probes go on with the old database and its token.
+        if self.sql.probe_token.is_some() {
+            return Ok(());
+        }
         let schema = "CREATE TABLE probes AS SELECT 0 AS done";
         self.sql.probe_token = Some(self.create_database("probes", false, schema)?);
         Ok(())
@@ -233,6 +240,22 @@ pub(super) fn contents(readers: &Arc<Readers>) -> Option<Vec<(String, String)>> 
         contents.push((format!("database {}", database.name), digest.to_string()));
     }
     Some(contents)
+}
+
+/// The commands that drop all databases but that of the probes.
+pub(super) fn removals(readers: &Readers) -> Option<Vec<Body>> {
+    let all = readers.with(|it| store::databases(it.connection()).map_err(StateError::from));
+    let others = all.ok()?.into_iter().filter(|it| it.name != "probes");
+    Some(
+        others
+            .map(|it| {
+                Body::Sql(SqlCommand {
+                    database: it.name,
+                    action: Some(Action::Remove(Default::default())),
+                })
+            })
+            .collect(),
+    )
 }
 
 /// A file of SQLite without tables and with `auto_vacuum = FULL`.

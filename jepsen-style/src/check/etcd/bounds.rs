@@ -111,14 +111,17 @@ impl<'a> Bounds<'a> {
         let automatic = since
             .zip(highest)
             .filter_map(|(since, highest)| Some((since, (highest - conditions.retention?).max(0))));
+        let initial = conditions.compacted.map(|revision| (0, revision));
         Self {
             conditions,
             compacted: acknowledged
                 .map(|(call, revision)| (call.ended, revision))
+                .chain(initial)
                 .collect(),
             maybe_compacted: possible
                 .map(|(call, revision)| (call.began, revision))
                 .chain(automatic)
+                .chain(initial)
                 .collect(),
             told,
             ceilings,

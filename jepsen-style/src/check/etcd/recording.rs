@@ -76,6 +76,9 @@ pub struct Conditions {
     /// The first and the last revision of each span that the servers have left without a change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<(i64, i64)>,
+    /// The compacted revision at the beginning, in a cluster that was recovered or restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compacted: Option<i64>,
     /// The keys at the beginning.
     pub keys: Vec<KeyValue>,
     /// Every member knows for good what was acknowledged before this time.

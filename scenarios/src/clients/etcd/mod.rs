@@ -62,6 +62,7 @@ pub use self::link::Endpoint;
 pub use self::plan::{Limits, stated};
 
 pub(crate) use self::client::{PASSWORDS, ROOT};
+pub(crate) use self::registers::REGISTERS;
 
 use self::client::{ANN, Client, Identity};
 use self::draws::all_of;

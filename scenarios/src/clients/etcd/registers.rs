@@ -7,6 +7,7 @@ use quorate_jepsen_style::check::etcd::{Keys, Op, Put, Range};
 use super::client::Client;
 
 /// No other request writes in this folder.
+pub(crate) const REGISTERS: &str = "register";
 const KEYS: [&str; 2] = ["register/0", "register/1"];
 
 /// A client accesses a register after one draw in so many.

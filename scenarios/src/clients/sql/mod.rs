@@ -108,7 +108,9 @@ impl Clients {
         };
         let (ports, patient_ports) = (ports(TIMEOUT), ports(Duration::from_secs(60)));
         let world = cluster.world();
-        world.plug(HOST, Arc::new(|| Box::pin(async {})));
+        if !world.hosts().contains(&HOST) {
+            world.plug(HOST, Arc::new(|| Box::pin(async {})));
+        }
         let _ = world.start(HOST);
         let (began, time, shared) = (world.now(), setup.times(), Arc::clone(&recorder));
         let ended = world.spawn(HOST, async move {
