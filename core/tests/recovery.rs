@@ -228,6 +228,8 @@ async fn a_damaged_log_is_replaced_by_a_recovery() {
 async fn a_damaged_page_of_the_only_copy_loses_nothing_in_a_recovery() {
     let parent = tempfile::tempdir().unwrap();
     let directory = survivor(parent.path()).await;
+    // A start would rebuild the state from a whole log.
+    change_log(&directory, |_, _| Step::PurgeTo(types::log_id(0, 0)));
     let file = directory.join("state.db");
     let connection = rusqlite::Connection::open(&file).unwrap();
     let root = "SELECT rootpage FROM sqlite_schema WHERE name = 'mark'";

@@ -112,6 +112,7 @@ pub const EVENTS: &[(&str, Source, Frequency, &str)] = &[
     ("raft started again", Recovery, Step, "A recovery path"),
     ("read waited for what was committed before", Recovery, Step, "A recovery path"),
     ("second copy refused", Recovery, Step, "A recovery path"),
+    ("state rebuilt from the log", Recovery, Step, "A recovery path"),
     ("voter found to be without a log", Recovery, Step, "A recovery path"),
     ("writes refused by a full disk", Recovery, Step, "A recovery path"),
     ("writes taken again after a full disk", Recovery, Step, "A recovery path"),

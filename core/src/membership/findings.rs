@@ -359,7 +359,7 @@ fn mended(node: &NodeStatus) -> Option<Finding> {
     let repair = &node.report.repair;
     (!repair.is_due && !repair.recent.is_empty()).then(|| {
         let problem = format!(
-            "it has mended itself from its peers within the last day: {}",
+            "it has mended itself within the last day: {}",
             repair.recent
         );
         Finding::of(

@@ -79,6 +79,7 @@ use clients::pages_only::PagesOnly;
 use config::{ClientAccess, MetricsAddress, NodeConfig};
 use directory::first_start;
 use directory::identity::{self, StartingNode};
+use directory::rebuild::rebuild_state;
 use discovery::peer_port::PeerPort;
 use guards::quota_guard::QuotaGuard;
 use listen::listen;
@@ -198,6 +199,9 @@ impl Node {
             replica.start(Stores::New).await?;
             replica.elect().await?;
         } else if origin.record.holds_log && origin.record.unfit.is_none() {
+            if replica.peers().view().voters() == [identity.node].into() {
+                rebuild_state(&directory)?;
+            }
             opened = replica.start(Stores::Existing).await;
         }
         let handle = NodeHandle::new(

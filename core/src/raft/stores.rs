@@ -194,7 +194,7 @@ fn check_follows(purged: u64, state: &State) -> Result<(), StateError> {
         return Ok(());
     }
     Err(StateError::Damaged(format!(
-        "it ends with entry {applied}, and the log begins behind entry {purged}"
+        "it ends with entry {applied}, and the log begins behind entry {purged}: state.db-wal is damaged or lost, or the file is an older one"
     )))
 }
 

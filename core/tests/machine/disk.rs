@@ -15,6 +15,11 @@ use quorate::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, DeleteRangeRequest,
     LeaseLeasesRequest, RangeRequest,
 };
+use quorate::raft::log::segments::{Piggyback, SegmentLog, Step};
+use quorate::raft::types::log_id;
+use quorate::runtime;
+use quorate::storage::data_dir::{Beginning, Directory};
+use quorate::storage::sqlite::OpenMode;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -413,6 +418,23 @@ async fn stopped_node() -> Place {
         put.unwrap();
     }
     assert_eq!(node.stop(), Some(0));
+    // A start would rebuild the state from a whole log.
+    let home = Directory::new(runtime::disk(), place.data());
+    let owner = home
+        .look(Beginning::Existing)
+        .unwrap()
+        .unwrap()
+        .identity
+        .node;
+    let (mut log, _) = SegmentLog::open(
+        runtime::disk(),
+        &home.databases(),
+        OpenMode::MustExist,
+        owner,
+    )
+    .unwrap();
+    log.write(&[Step::PurgeTo(log_id(0, 0))], &Piggyback::default())
+        .unwrap();
     place
 }
 

@@ -15,6 +15,7 @@
 //! | `next_epoch.rs` | the commands that begin the cluster's next epoch |
 //! | `own_entries.rs` | writes a new log without Raft |
 //! | `identity.rs` | loads the node's identity from its directory, and replaces lost parts |
+//! | `rebuild.rs` | rebuilds a damaged state from a whole log |
 //! | `stored_view.rs` | the member view that the tables of a state describe |
 //! | `node_record.rs` | `identity.json` of a running node |
 
@@ -24,6 +25,7 @@ pub(super) mod join;
 pub(super) mod next_epoch;
 pub(super) mod node_record;
 pub(super) mod own_entries;
+pub(super) mod rebuild;
 pub mod recover;
 pub mod restore;
 pub(super) mod revision_jump;

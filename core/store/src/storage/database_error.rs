@@ -115,7 +115,7 @@ impl DatabaseError {
     #[must_use]
     pub fn damage(&self) -> Option<String> {
         match self {
-            Self::Missing { file } => Some(format!("{file} is missing or empty")),
+            Self::Missing { file } => Some(format!("{file} is missing")),
             Self::Foreign { file, .. } => Some(format!("{file} has a damaged header")),
             Self::Corrupt { file, detail } => Some(format!("{file} is damaged ({detail})")),
             _ => None,

@@ -15,7 +15,7 @@ use std::io;
 use std::time::Duration;
 
 use super::data_dir::{Directory, DirectoryError};
-use super::file_names::BEFORE_REPAIR;
+use super::file_names::{BEFORE_REPAIR, STATE_DATABASE};
 use crate::runtime::{Access, WallTime};
 
 /// Says when and why the files beside it were set aside.
@@ -115,8 +115,28 @@ impl Repairs {
     /// # Errors
     /// When the disk fails. The call can be repeated.
     pub fn set_aside(self, note: &RepairNote, unshared: &str) -> Result<String, DirectoryError> {
+        self.move_files(&self.home.stores()?, note, unshared)
+    }
+
+    /// Like [`Self::set_aside`], but the log stays. The database goes before its write-ahead log, so
+    /// a crash leaves no half of a state that could pass for a whole one.
+    ///
+    /// # Errors
+    /// When the disk fails. The call can be repeated.
+    pub fn set_state_aside(self, note: &RepairNote) -> Result<String, DirectoryError> {
+        let mut files = self.home.stores()?;
+        files.retain(|name| name.starts_with(STATE_DATABASE));
+        self.move_files(&files, note, "")
+    }
+
+    fn move_files(
+        &self,
+        stores: &[String],
+        note: &RepairNote,
+        unshared: &str,
+    ) -> Result<String, DirectoryError> {
         self.make_room()?;
-        let (disk, place, stores) = (self.home.disk(), self.place(self.next), self.home.stores()?);
+        let (disk, place) = (self.home.disk(), self.place(self.next));
         let path = |name: &str| place.path().join(name);
         let is_listed = unshared.is_empty() || place.has(UNSHARED)?;
         let moved = || -> io::Result<()> {
@@ -124,7 +144,7 @@ impl Repairs {
             if !is_listed {
                 disk.write(&path(UNSHARED), unshared.as_bytes(), Access::Private)?;
             }
-            for name in &stores {
+            for name in stores {
                 disk.rename(&self.home.path().join(name), &path(name))?;
             }
             disk.write(
@@ -164,7 +184,6 @@ impl Repairs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::file_names::STATE_DATABASE;
 
     #[test]
     fn old_files_are_bounded_and_an_only_copy_stays() {

@@ -375,8 +375,13 @@ impl Databases {
         );
         let fresh = found == 0 && format == 0 && tables == 0;
         if fresh && mode == OpenMode::MustExist {
-            // The file is empty: its creator died before it made the tables.
-            return Err(DatabaseError::Missing { file });
+            // Until the first checkpoint, all tables are in the write-ahead log. SQLite ignores that
+            // log from its first damaged frame on.
+            let detail = format!(
+                "it has no tables: it was emptied, or {}-wal is damaged or lost",
+                layout.file
+            );
+            return Err(DatabaseError::Corrupt { file, detail });
         }
         if found != layout.application_id && !fresh {
             return Err(DatabaseError::Foreign {
