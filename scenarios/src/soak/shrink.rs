@@ -18,7 +18,7 @@ use quorate_sim::trace::Keep;
 use crate::clients::etcd::stated;
 use crate::run::{Run, run};
 use crate::scenario::engine::EngineName;
-use crate::scenario::{Branch, Expect, Faults, RequestKind, Scenario, Setup, Sql};
+use crate::scenario::{Branch, Expect, RequestKind, Scenario, Setup, Sql};
 use crate::worlds::evidence::with_listed_faults;
 
 /// So few operations are read at a glance.

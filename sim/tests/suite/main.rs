@@ -5,6 +5,7 @@
 //! `timing`, `leaderless`, `intruders` and `damage` test whole clusters. `determinism`
 //! repeats runs. `storage` tests the log and the state without a cluster.
 //! `kubernetes` tests the supervisor of Kubernetes.
+//! `integrity` damages files in ways that no client notices.
 //! `upgrade` restarts the nodes in turn, with mixed feature levels.
 
 use std::time::Duration;
@@ -33,6 +34,7 @@ mod cluster;
 mod damage;
 mod determinism;
 mod faults;
+mod integrity;
 mod intruders;
 mod kubernetes;
 mod leaderless;

@@ -185,12 +185,6 @@ impl<'s> Batch<'s> {
         std::mem::take(&mut self.events)
     }
 
-    /// The revision, with the entries of this batch.
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        Revision(self.counters.revision)
-    }
-
     /// The cluster's own tables, with the entries of this batch.
     pub fn roster(&self) -> Result<Roster, StateError> {
         Roster::read(self.connection, self.counters)

@@ -55,7 +55,7 @@ pub(super) fn visit_keys(
             })
         };
         // Each node sweeps the rows of deleted keys at a time of its own.
-        if let Some(attributes @ [1.., ..]) = then {
+        if let Some(attributes) = then.filter(|[version, ..]| *version > 0) {
             visit(&key, attributes);
         }
         last = Some(key);

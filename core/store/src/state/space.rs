@@ -55,6 +55,7 @@ pub(super) fn adds(body: &Body) -> bool {
         | Body::TokenRevoke(_)
         | Body::Recovery(_)
         | Body::TrustSet(_)
+        | Body::SkipRevisions(_)
         | Body::KeyChange(_)
         | Body::KubernetesChange(_)
         | Body::AuthEnable(_)

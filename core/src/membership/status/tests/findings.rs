@@ -2,7 +2,7 @@
 
 use super::status;
 use crate::membership::findings::{Kind, LeaderFacts, find};
-use crate::membership::status::NodeReport;
+use crate::membership::status::{Agreement, NodeReport};
 use crate::membership::{Role, Status};
 use crate::proto::store::IssuedCertificate;
 use crate::runtime::WallTime;
@@ -207,4 +207,17 @@ fn no_join_is_advised_while_no_machine_can_join() {
     assert!(text(&status).contains("add-node --replace node-3"));
     status.keys.rotation = Some("trust");
     assert!(!text(&status).contains("add-node"));
+}
+
+#[test]
+fn different_data_are_a_finding_and_end_high_availability() {
+    for data in [Agreement::Agrees, Agreement::Differs, Agreement::Undecided] {
+        let mut status = three();
+        status.note_comparison(crate::ids::NodeId(2), data, std::time::Duration::ZERO);
+        assert_eq!(status.high_availability, data == Agreement::Agrees);
+        assert_eq!(
+            kinds(&status, &FACTS) == [Kind::DifferentData],
+            data != Agreement::Agrees
+        );
+    }
 }
