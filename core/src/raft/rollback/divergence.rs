@@ -30,14 +30,16 @@ pub struct Divergence {
 
 /// What a node compares a leader's message with.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OwnLog {
-    pub(crate) vote: Vote,
-    pub(crate) committed: Option<LogId>,
+pub struct OwnLog {
+    /// The node's vote.
+    pub vote: Vote,
+    /// The last entry that the node knows to be committed.
+    pub committed: Option<LogId>,
 }
 
 impl OwnLog {
     /// Judges the ids that the leader with this vote has named. A deposed leader may have any log.
-    pub(crate) fn divergence(
+    pub fn divergence(
         &self,
         vote: &Vote,
         mut named: impl Iterator<Item = LogId>,

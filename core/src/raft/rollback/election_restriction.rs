@@ -27,7 +27,7 @@ type End = (u64, u64);
 
 /// The log that a candidate must have to get this node's vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ElectionRestriction {
+pub struct ElectionRestriction {
     /// The end of the longest log, and the voter that has it.
     longest: Option<(End, NodeId)>,
     /// When the restriction ends, unless that voter responds again.
@@ -38,27 +38,27 @@ pub(super) struct ElectionRestriction {
 
 impl ElectionRestriction {
     /// Adds a voter whose log ends with `last`.
-    pub(super) fn add(&mut self, voter: NodeId, last: End) {
+    pub fn add(&mut self, voter: NodeId, last: End) {
         self.longest = self.longest.max(Some((last, voter)));
     }
 
     /// Starts the restriction at `now`. It ends when the voter has been silent for `timeout`.
-    pub(super) fn begin(&mut self, now: Instant, timeout: Duration) {
+    pub fn begin(&mut self, now: Instant, timeout: Duration) {
         (self.until, self.at_latest) = (now + timeout, now + LONGEST);
     }
 
     /// Notes that the voter with the longest log has responded at `now`.
-    pub(super) fn prolong(&mut self, now: Instant, timeout: Duration) {
+    pub fn prolong(&mut self, now: Instant, timeout: Duration) {
         self.until = (now + timeout).min(self.at_latest);
     }
 
     /// Whether a log that ends with `last` is long enough at `now`.
-    pub(super) fn allows(&self, now: Instant, last: End) -> bool {
+    pub fn allows(&self, now: Instant, last: End) -> bool {
         self.waits_for(now, last).is_none()
     }
 
     /// The voter whose log is longer than one that ends with `last`, while the restriction holds.
-    pub(super) fn waits_for(&self, now: Instant, last: End) -> Option<NodeId> {
+    pub fn waits_for(&self, now: Instant, last: End) -> Option<NodeId> {
         let (longest, voter) = self.longest.filter(|_| now < self.until)?;
         (longest > last).then_some(voter)
     }

@@ -16,44 +16,50 @@ const LONGEST_DOUBT: Duration = Duration::from_secs(20);
 
 /// A peer's report of this node's position and of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PeerReport {
+pub struct PeerReport {
     /// The position that the peer remembers of this node.
-    pub(super) of_this_node: PeerPosition,
+    pub of_this_node: PeerPosition,
     /// The peer's own vote and log.
-    pub(super) own: PeerPosition,
+    pub own: PeerPosition,
     /// The leader that the peer hears or heard recently.
-    pub(super) leader: Option<NodeId>,
+    pub leader: Option<NodeId>,
 }
 
 /// The findings of the check since the instance was started.
 #[derive(Default)]
-pub(super) struct Findings {
+pub struct Findings {
     responded: BTreeSet<NodeId>,
     /// The start of the round in which a majority of the voters had first responded.
     enough_since: Option<Instant>,
     /// When a member that receives no log first claimed to remember more than this node holds.
     doubted_since: Option<Instant>,
     /// The highest term in which one of the voters that responded has voted.
-    pub(super) term: u64,
-    pub(super) restriction: ElectionRestriction,
+    pub term: u64,
+    /// What the logs of these voters demand of a candidate.
+    pub restriction: ElectionRestriction,
     /// The leaders that voters heard in the last round.
     leaders: BTreeSet<NodeId>,
 }
 
 /// The outcome of one round of questions.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
+    /// The node may vote.
     Passed,
+    /// The node has to ask again.
     Undecided,
+    /// The node needs a repair.
     Forgotten {
+        /// The peer that remembers more than the node holds.
         peer: NodeId,
+        /// The position that the peer remembers.
         remembered: PeerPosition,
     },
 }
 
 impl Findings {
     /// Notes the terms, logs and leaders that the responding `voters` report of themselves.
-    pub(super) fn note_own(
+    pub fn note_own(
         &mut self,
         responses: &BTreeMap<NodeId, PeerReport>,
         voters: &[BTreeSet<NodeId>],
@@ -69,7 +75,7 @@ impl Findings {
 
     /// Compares the positions that peers have `remembered` of this node with the position `held` on
     /// its disk. The round started at `began` and ended at `now`.
-    pub(super) fn judge(
+    pub fn judge(
         &mut self,
         held: PeerPosition,
         remembered: &BTreeMap<NodeId, PeerPosition>,
@@ -110,7 +116,7 @@ impl Findings {
 
     /// Whether this node and the silent voters are a majority of a set. They may then have held
     /// elections of which no responding voter knows.
-    pub(super) fn may_have_missed_terms(&self, voters: &[BTreeSet<NodeId>], me: NodeId) -> bool {
+    pub fn may_have_missed_terms(&self, voters: &[BTreeSet<NodeId>], me: NodeId) -> bool {
         voters.iter().any(|set| {
             let silent = set.difference(&self.responded).count();
             set.contains(&me) && silent > 0 && silent + 1 >= quorum(set.len())

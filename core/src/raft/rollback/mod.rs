@@ -11,7 +11,7 @@
 
 pub mod check;
 pub mod divergence;
-mod election_restriction;
+pub mod election_restriction;
 pub mod fence;
-mod findings;
+pub mod findings;
 pub mod incarnations;
