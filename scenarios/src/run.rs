@@ -125,6 +125,15 @@ impl Run {
             reached: evidence.faults.reached.clone(),
             ..not_run(setup, reason)
         };
+        if let Some(Ok(later)) = evidence
+            .sequel
+            .as_ref()
+            .map(|it| it.history.as_ref().map(counts))
+        {
+            report.operations.ok += later.ok;
+            report.operations.failed += later.failed;
+            report.operations.unknown += later.unknown;
+        }
         if let Some(program) = &transcript.program {
             report.repeat += &format!(" --target {program}");
             report.options += &format!(" target={program}");

@@ -2,7 +2,9 @@
 
 #![expect(clippy::expect_used, reason = "a missing event is a failed test")]
 
+use quorate_jepsen_style::check::etcd::Recording;
 use quorate_reports::Verdict;
+use quorate_scenarios::judge::judge;
 use quorate_scenarios::worlds::evidence::with_listed_faults;
 use quorate_scenarios::{EngineName, Run, Scenario, Setup, run};
 use quorate_sim::seed::Seed;
@@ -120,4 +122,19 @@ fn hunt_ends_a_run_at_its_violation() {
     let report = run(&setup, Keep::Last(1)).report;
     assert_eq!(report.checks["invariants"], Verdict::Fail);
     assert!(report.simulated_seconds < 60.0);
+}
+
+#[test]
+fn clients_and_faults_after_a_restore_are_judged() {
+    let restore = scenario(include_str!("../../catalog/restore.toml"));
+    let setup = Setup::new(&restore, SEED, EngineName::Madsim);
+    let mut ran = run(&setup, Keep::Last(1));
+    assert_eq!(ran.report.verdict, Verdict::Pass, "{}", ran.report.reason);
+    let sequel = ran.evidence.sequel.as_mut().unwrap();
+    assert!(!sequel.faults.injected.is_empty() && sequel.sql.is_some());
+    // Without the restored keys, the model contradicts the later responses.
+    let mut calls = Recording::of(sequel.history.as_ref().unwrap()).unwrap();
+    calls.conditions.keys.clear();
+    sequel.history = Ok(calls.history());
+    assert_eq!(judge(&setup, &ran.evidence).report.verdict, Verdict::Fail);
 }

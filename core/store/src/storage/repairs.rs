@@ -118,8 +118,8 @@ impl Repairs {
         self.move_files(&self.home.stores()?, note, unshared)
     }
 
-    /// Like [`Self::set_aside`], but the log stays. The database goes before its write-ahead log, so
-    /// a crash leaves no half of a state that could pass for a whole one.
+    /// Like [`Self::set_aside`], but the log stays. The database goes before its write-ahead log,
+    /// so a crash leaves no half of a state that could pass for a whole one.
     ///
     /// # Errors
     /// When the disk fails. The call can be repeated.

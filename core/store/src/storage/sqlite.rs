@@ -375,8 +375,8 @@ impl Databases {
         );
         let fresh = found == 0 && format == 0 && tables == 0;
         if fresh && mode == OpenMode::MustExist {
-            // Until the first checkpoint, all tables are in the write-ahead log. SQLite ignores that
-            // log from its first damaged frame on.
+            // Until the first checkpoint, all tables are in the write-ahead log. SQLite ignores
+            // that log from its first damaged frame on.
             let detail = format!(
                 "it has no tables: it was emptied, or {}-wal is damaged or lost",
                 layout.file

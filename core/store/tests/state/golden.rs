@@ -19,11 +19,12 @@ use quorate_base::proto::etcdserverpb::{
     PutRequest, PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
 use quorate_base::proto::peer::{
-    self, AppendRequest, AppendResponse, CommandResponse, Memory, Nothing, PartialSuccess,
-    ProposeOutcome, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
-    RecallRequest, RecallResponse, Rejected, ReportRequest, ReportResponse, Route, SnapshotRequest,
-    SnapshotResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
-    append_response, command_response, propose_outcome, read_index_response, snapshot_request,
+    self, AppendRequest, AppendResponse, CommandResponse, DigestReport, DigestRequest, Memory,
+    Nothing, PartialSuccess, ProposeOutcome, ProposeRequest, ProposeResponse, ReadIndexRequest,
+    ReadIndexResponse, RecallRequest, RecallResponse, Rejected, ReportRequest, ReportResponse,
+    Route, SnapshotRequest, SnapshotResponse, StateDigest, TransferRequest, TransferResponse,
+    VoteRequest, VoteResponse, append_response, command_response, digest_report, propose_outcome,
+    read_index_response, snapshot_request,
 };
 use quorate_base::proto::store::command::Body;
 use quorate_base::proto::store::key_change::Change;
@@ -377,6 +378,10 @@ fn encoded() -> String {
                 lost_nodes: vec![1, 2],
                 at_ms: 5,
             }),
+        ),
+        (
+            "SkipRevisions",
+            Body::SkipRevisions(quorate_base::proto::store::SkipRevisions { count: 3 }),
         ),
         (
             "TrustSet",
@@ -816,6 +821,23 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
             .encode_to_vec(),
         ),
         ("Reported", report.encode_to_vec()),
+        (
+            "DigestRequest",
+            DigestRequest {
+                round: 1,
+                index: 2,
+                agreed: Some(StateDigest { format: 3, hash: 4 }),
+            }
+            .encode_to_vec(),
+        ),
+        (
+            "DigestReport",
+            DigestReport {
+                round: 1,
+                outcome: Some(digest_report::Outcome::Digest(StateDigest::default())),
+            }
+            .encode_to_vec(),
+        ),
     ]
 }
 

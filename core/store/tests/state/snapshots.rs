@@ -402,7 +402,10 @@ fn with_leased_key() -> Driver {
 #[test]
 fn digest_changes_only_together_with_its_format() {
     let digest = with_leased_key().state.snapshots().digest().unwrap();
-    assert_eq!((DIGEST_FORMAT, digest.to_string().as_str()), (1, "PINNED"));
+    assert_eq!(
+        (DIGEST_FORMAT, digest.to_string().as_str()),
+        (1, "01f2dcd6a81cd5d60e83763723abe591")
+    );
 }
 
 #[test]
