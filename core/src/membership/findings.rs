@@ -323,7 +323,7 @@ fn trouble(name: &str, report: &NodeReport) -> Option<Finding> {
     } else if report.repair.is_due {
         (
             Kind::Damaged,
-            "Keep its data directory. It mends itself while the other voters have a quorum",
+            "Keep its data directory. It mends itself while the other voters have a quorum. If too few sound voters are left, save a snapshot if you can, stop all nodes, and run `quorate recover` on each",
         )
     } else if report.lacks_raft {
         (

@@ -64,6 +64,9 @@ pub enum StartError {
         /// The contradiction.
         divergence: Divergence,
     },
+    /// The state after this log index has another digest than that of the majority.
+    #[error("after log entry {0} {why}", why = Unfit::Differs)]
+    Differs(u64),
     /// Another incarnation of this member runs.
     #[error("{voter} refuses this node, because {}", Unfit::SecondCopy)]
     SecondCopy {

@@ -232,13 +232,8 @@ fn five_with_an_image() -> Scope {
 #[test]
 fn five_voters_survive_an_older_image() {
     assert_holds(&Scope {
-        stops_at_limit: true,
         reaches: &[Fact::ImageRefused],
         ..five_with_an_image()
     });
-}
-
-#[test]
-fn limit_older_image_among_five_can_give_a_term_two_leaders() {
-    assert_breaks(five_with_an_image(), ONE_LEADER);
+    assert_needs(&five_with_an_image(), Safeguard::SkippedTerms, ONE_LEADER);
 }

@@ -31,6 +31,7 @@ over_both_engines![
     damage_that_would_take_the_quorum_is_skipped,
     damaged_node_keeps_what_may_be_the_last_copy,
     damaged_node_exposes_an_older_image,
+    former_voter_keeps_lost_writes_as_a_spare,
     empty_log_elects_nobody_who_lacks_its_fence,
     node_that_is_damaged_again_and_again_names_its_disk,
     refused_clone_stays_out_behind_a_partition,
@@ -493,7 +494,7 @@ fn damaged_node_exposes_an_older_image<E: Engine>() {
         let (leader, [forgetful, behind], image) = newest_image(cluster);
         let _ = cluster.node(behind).crash();
         write(cluster, leader, "after");
-        rob(cluster, leader, "state.db");
+        rob(cluster, leader, "log.head");
         cluster.world().put_back(HostId::new(forgetful), image);
         let _ = cluster.node(behind).start();
         cluster.advance(Duration::from_secs(30));
@@ -503,6 +504,37 @@ fn damaged_node_exposes_an_older_image<E: Engine>() {
             cluster.describe()
         );
         assert_eq!((cluster.leader(), cluster.repairs(leader).count), (None, 0));
+    });
+}
+
+/// The voter with the lost writes is a spare when it returns, so it gets no append to compare.
+fn former_voter_keeps_lost_writes_as_a_spare<E: Engine>() {
+    let options = Options {
+        standbys: 0,
+        ..with_a_newcomer(3)
+    };
+    in_cluster::<E, _>(Seed::new(58), options, Keep::Last(60), |cluster| {
+        let (holder, [forgetful, absent], image) = newest_image(cluster);
+        let _ = cluster.node(absent).crash();
+        write(cluster, holder, "lost");
+        let _ = cluster.node(holder).kill();
+        cluster.world().put_back(HostId::new(forgetful), image);
+        let _ = cluster.node(absent).start();
+        assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
+        cluster
+            .finish_changes(Duration::from_secs(60))
+            .expect("it joins");
+        write(cluster, absent, "later");
+        cluster.advance(Duration::from_secs(30));
+        assert!(cluster.votes(4), "{}", cluster.describe());
+        let _ = cluster.node(holder).start();
+        cluster.advance(Duration::from_secs(20));
+        assert_eq!(
+            cluster.repairs(holder).only_copies.len(),
+            1,
+            "{}",
+            cluster.describe()
+        );
     });
 }
 

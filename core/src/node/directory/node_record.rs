@@ -104,6 +104,11 @@ impl RecordFile {
         let mut record = self.record.lock();
         let mut changed = record.clone();
         change(&mut changed);
+        // A repair that is under way must not clear this mark.
+        changed.unfit = record
+            .unfit
+            .filter(|it| *it == Unfit::SecondCopy)
+            .or(changed.unfit);
         self.directory.write_identity(&changed)?;
         *record = changed;
         Ok(())

@@ -152,6 +152,11 @@ pub enum RecoverError {
         "a node runs at the address of {0} and refuses this one, so the cluster may live without it. If `quorate status` there shows a leader, move this directory aside and join anew. Otherwise stop that node first"
     )]
     Refused(String),
+    /// A member waits for its repair, and cannot say what its files hold. Contains its name.
+    #[error(
+        "{0} runs with damaged data, which may still be the newest. If `quorate status` there shows no leader, stop it, and run `quorate recover` there too"
+    )]
+    Flawed(String),
     /// Entries between state and log are lost.
     #[error(
         "the state ends with log entry {applied}, but the log begins after entry {purged}: the entries between them are lost here, \
@@ -329,10 +334,15 @@ impl StoppedNode {
                         index: id.index,
                     }),
                 };
-                Some((heard, WallTime::from_millis(report.wall_ms)))
+                Some(
+                    match report.repair.is_some_and(|it| it.is_due) && heard.extent.is_none() {
+                        true => Err(RecoverError::Flawed(peers.name(node))),
+                        false => Ok((heard, WallTime::from_millis(report.wall_ms))),
+                    },
+                )
             });
             let responses = join_all(asked).await.into_iter().flatten();
-            let (heard, clocks): (Vec<Heard>, _) = responses.unzip();
+            let (heard, clocks): (Vec<Heard>, _) = responses.collect::<Result<_, _>>()?;
             let refuses = |runs: &&Heard| heard.iter().all(|heard| heard.node != runs.node);
             if let Some(member) = running.iter().find(refuses) {
                 return Err(RecoverError::Refused(self.view.name(member.node)));

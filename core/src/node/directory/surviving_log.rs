@@ -9,6 +9,7 @@ use crate::ids::{LogIndex, Revision};
 use crate::proto::store;
 use crate::raft::convert;
 use crate::raft::log::segments::{Inspection, SegmentReader};
+use crate::raft::rollback::check::NOBODY;
 use crate::raft::types::Entry;
 use crate::state::{Batch, Durability, Roster, State, StateError, decode};
 use crate::storage::data_dir::Directory;
@@ -99,6 +100,15 @@ impl SurvivingLog {
 
     /// The damage, and what is dropped behind the entry `kept`, for people. `None` for a whole log.
     pub(crate) fn loss(&self, kept: Extent) -> Option<String> {
+        let mut positions = self.0.contents.peer_positions.iter();
+        if let Some((_, fence)) =
+            positions.find(|(node, it)| *node == NOBODY && it.last > (kept.term, kept.index))
+        {
+            return Some(format!(
+                "This node was still receiving its data, and has {} of at least {} entries. After a repair, the newest subdirectory before-repair-N has its earlier files.",
+                kept.index, fence.last.1
+            ));
+        }
         let damage = match self.0.damage.as_ref()? {
             DatabaseError::Corrupt { file, detail } => format!("{file}: {detail}"),
             DatabaseError::Missing { file } => format!("{file} is missing"),

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::fencing;
 use crate::event::Event;
 use crate::node::directory::node_record::{Flaw, RecordFile};
+use crate::node::directory::rebuild::rebuild_state;
 use crate::node::discovery::known_members::KnownMembers;
 use crate::node::error::NodeError;
 use crate::proto::peer::RepairReport;
@@ -27,9 +28,10 @@ use crate::raft::replica::Replica;
 use crate::raft::rollback::divergence::Outline;
 use crate::raft::stores::{StartError, Stores};
 use crate::runtime::{self, Instant, fault_point};
-use crate::state::decode;
+use crate::state::{State, decode};
 use crate::storage::data_dir::{Directory, Unfit};
 use crate::storage::repairs::{DAY, MOST_ONLY_COPIES, MOST_REPAIRS, RepairNote, Repairs};
+use crate::storage::sqlite::OpenMode;
 
 /// The list of unshared entries ends after about so many bytes.
 const LONGEST_LIST: usize = 4 << 20;
@@ -69,6 +71,7 @@ impl Repair {
         let (cause, unfit) = match error {
             StartError::Forgotten { .. } => (error.to_string(), Some(Unfit::Outdated)),
             StartError::Diverged { .. } => (error.to_string(), Some(Unfit::Diverged)),
+            StartError::Differs(_) => (error.to_string(), Some(Unfit::Differs)),
             _ => (error.damage().filter(|_| self.others_vote())?, None),
         };
         Some(Flaw { cause, unfit })
@@ -147,6 +150,9 @@ impl Repair {
                 .await;
         }
         let repairs = self.read_notes()?;
+        if self.unfit().is_some() && self.is_recent() && repairs.has_moved_all()? {
+            return self.finish();
+        }
         if repairs.are_too_many(runtime::wall()) {
             return Err(NodeError::Waits(format!(
                 "it was mended {MOST_REPAIRS} times within a day, so the disk of {} is failing",
@@ -169,13 +175,16 @@ impl Repair {
         self.record.directory().probe()?;
         let consent = fencing::ask(replica, true).await?;
         let home = self.record.directory().clone();
-        let (has_lost_commits, unshared) =
+        let (has_lost_commits, mut unshared) =
             runtime::blocking(move || compare(&home, &consent.outline)).await?;
+        if self.unfit() == Some(Unfit::Differs) {
+            unshared.push_str("The state differs from that of the other voters.\n");
+        }
         let is_only_copy = has_lost_commits || self.unfit() == Some(Unfit::Diverged);
         let unfit = Some(if is_only_copy {
             Unfit::Diverged
         } else {
-            Unfit::Outdated
+            self.unfit().unwrap_or(Unfit::Outdated)
         });
         // After a crash, files that are half moved must not be opened.
         self.record.set_flaw(Some(Flaw {
@@ -199,7 +208,6 @@ impl Repair {
         };
         let directory = repairs.set_aside(&note, &unshared)?;
         fault_point!("buggify/repair.files-moved");
-        self.record.write_set_aside()?;
         runtime::observe(|| Event::Recovered {
             path: "files set aside",
         });
@@ -208,9 +216,35 @@ impl Repair {
             is_only_copy,
             "the old log and state were set aside"
         );
-        replica.problem().forget_stores();
-        replica.problem().set(None);
+        self.finish()
+    }
+
+    /// Records that the flawed files are gone.
+    fn finish(&self) -> Result<(), NodeError> {
+        self.record.write_set_aside()?;
+        self.replica.problem().forget_stores();
+        self.replica.problem().set(None);
         self.read_notes().map(drop)
+    }
+
+    /// Before a node deletes a log that no leader has seen lately: begins a repair instead, if the
+    /// cluster has lost entries of that log. Returns whether it did.
+    ///
+    /// # Errors
+    /// When no leader responds.
+    pub(super) async fn keeps_lost_writes(&self) -> Result<bool, NodeError> {
+        let (replica, home) = (&self.replica, self.record.directory().clone());
+        if replica.peers().heard_leader().1.is_some() && replica.leadership().is_in_touch() {
+            return Ok(false);
+        }
+        replica.close().await;
+        let consent = fencing::ask(replica, true).await?;
+        let (has_lost_commits, _) =
+            runtime::blocking(move || compare(&home, &consent.outline)).await?;
+        if has_lost_commits {
+            self.begin(Unfit::Diverged.into()).await;
+        }
+        Ok(has_lost_commits)
     }
 
     fn unfit(&self) -> Option<Unfit> {
@@ -218,7 +252,7 @@ impl Repair {
     }
 
     /// Tries to run Raft on damaged files, ever more seldom. The damage may be in pages that Raft
-    /// does not need, or an operator may have put a file back.
+    /// does not need, the log may rebuild the state, or an operator may have put a file back.
     async fn reopen(&self) {
         let (due, pause) = *self.reopen.lock();
         if runtime::now() < due || self.record.flaw().is_none_or(|flaw| flaw.unfit.is_some()) {
@@ -226,6 +260,11 @@ impl Repair {
         }
         let pause = (pause * 2).clamp(REOPEN_PAUSE.0, REOPEN_PAUSE.1);
         *self.reopen.lock() = (runtime::now() + pause, pause);
+        if !self.report().has_given_up && matches!(rebuild_state(self.record.directory()), Ok(true))
+        {
+            self.replica.problem().forget_stores();
+            let _read_again_later = self.read_notes();
+        }
         if self.replica.start(Stores::Existing).await.is_ok() {
             tracing::info!("this node takes part in Raft again with its old files");
             let _writes_nothing = self.record.set_flaw(None);
@@ -301,7 +340,20 @@ fn has_room_for_only_copy(repairs: &Repairs) -> Result<(), NodeError> {
 /// leader lacks a committed one, and a line for each command that it lacks.
 fn compare(home: &Directory, leader: &Outline) -> Result<(bool, String), NodeError> {
     let log = Inspection::of(home.shared_disk(), home.path())?;
-    let (committed, mut list) = (log.contents.committed, String::new());
+    let state = State::open(&home.databases(), OpenMode::MustExist);
+    let applied = state.ok().and_then(|state| state.applied().log_id);
+    let committed = log
+        .contents
+        .committed
+        .max(applied.as_ref().map(convert::log_id_in));
+    let mut list = String::new();
+    if let Some(id) = committed.filter(|id| leader.lacks(*id) || leader.may_have_lost(*id)) {
+        let _ = writeln!(
+            list,
+            "These files are committed up to entry {}, which the leader's log does not show.",
+            id.index
+        );
+    }
     for part in &log.parts {
         let mut next = 0;
         while let Ok(page) = part.read(next..u64::MAX, 1 << 20)

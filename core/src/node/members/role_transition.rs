@@ -190,6 +190,12 @@ impl RoleTransition {
             (true, true) if self.databases_are_new() => self.open_new_log().await,
             // Every node joins as a spare. Damage to the disk may bring back a view of that time.
             (false, true) if view.index < self.record.log_created_at() => Ok(()),
+            (false, true)
+                if row.is_some_and(|row| !row.leaving)
+                    && self.repair.keeps_lost_writes().await? =>
+            {
+                self.repair.advance().await
+            }
             (false, true) => self.remove_log().await,
             (false, false) if is_told => self.remove_remains(),
             _ => Ok(()),

@@ -95,6 +95,10 @@ impl Scanner {
                 "its data after log entry {index} differ from those of a majority of the voters"
             );
             self.report(index, &StateError::Damaged(why));
+            // A majority runs without this node. A start would not find the difference again.
+            self.replica
+                .problem()
+                .note_fatal(crate::raft::stores::StartError::Differs(index));
         }
     }
 

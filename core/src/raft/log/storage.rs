@@ -100,11 +100,17 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(
-            start..end,
-            crate::runtime::limit!("limit/log.read-bytes", READ_BYTES),
-        )
-        .await
+        let most = crate::runtime::limit!("limit/log.read-bytes", READ_BYTES);
+        let mut entries = self.read(start..end, most).await?;
+        // When a mended follower reports its empty log, openraft may purge entries that its old
+        // stream still asks for. That stream takes no entries for a heartbeat, but fails at a gap.
+        if entries
+            .first()
+            .is_some_and(|first| first.log_id.index > start.max(1))
+        {
+            entries.clear();
+        }
+        Ok(entries)
     }
 }
 

@@ -62,7 +62,7 @@ const LEADER_MISSED: u32 = 3;
 
 /// A node that may have forgotten terms skips at least so many, and fewer than twice as many. The
 /// number is drawn, because the forgotten terms may have begun with such a skip too.
-const SKIPPED_TERMS: u64 = 10_000;
+pub(super) const SKIPPED_TERMS: u64 = 10_000;
 
 /// A vote for this node is a vote for nobody.
 pub(crate) const NOBODY: NodeId = NodeId(0);

@@ -63,6 +63,15 @@ pub struct Outline {
 }
 
 impl Outline {
+    /// Whether this entry is purged there, and so many terms followed that it may have been lost.
+    #[must_use]
+    pub fn may_have_lost(&self, entry: LogId) -> bool {
+        self.base.is_some_and(|base| {
+            entry.index < base.index
+                && term_of(&entry) + super::check::SKIPPED_TERMS <= term_of(&base)
+        })
+    }
+
     /// Whether the log certainly lacks this entry.
     #[must_use]
     pub fn lacks(&self, entry: LogId) -> bool {

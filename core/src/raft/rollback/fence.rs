@@ -35,6 +35,6 @@ impl Fence {
     /// and has `acknowledged` that leader's log up to the other id.
     #[must_use]
     pub fn has_forgotten(self, missing: EntryId, acknowledged: EntryId) -> bool {
-        missing <= acknowledged && acknowledged > self.0
+        missing <= acknowledged && acknowledged >= self.0
     }
 }

@@ -114,13 +114,12 @@ impl Findings {
         }
     }
 
-    /// Whether this node and the silent voters are a majority of a set. They may then have held
-    /// elections of which no responding voter knows.
+    /// Whether a voter of this node's set is silent. This node may have voted for it, in a term of
+    /// which no responding voter knows.
     pub fn may_have_missed_terms(&self, voters: &[BTreeSet<NodeId>], me: NodeId) -> bool {
-        voters.iter().any(|set| {
-            let silent = set.difference(&self.responded).count();
-            set.contains(&me) && silent > 0 && silent + 1 >= quorum(set.len())
-        })
+        voters
+            .iter()
+            .any(|set| set.contains(&me) && !set.is_subset(&self.responded))
     }
 
     /// Whether claims that are not believed delay the check. Such a claim may be true if this
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_may_be_missed_only_if_the_silent_voters_could_elect_with_this_node() {
+    fn terms_may_be_missed_if_any_voter_is_silent() {
         let missed = |voters, responding| {
             let findings = Findings {
                 responded: (1..=responding).map(NodeId).collect(),
@@ -223,8 +222,8 @@ mod tests {
             };
             findings.may_have_missed_terms(&[(1..=voters).map(NodeId).collect()], NodeId(1))
         };
-        assert!(missed(3, 2) && missed(5, 3));
-        assert!(!missed(1, 1) && !missed(3, 3) && !missed(4, 3) && !missed(5, 4));
+        assert!(missed(3, 2) && missed(5, 3) && missed(5, 4));
+        assert!(!missed(1, 1) && !missed(3, 3));
     }
 
     #[test]

@@ -118,6 +118,13 @@ impl DatabaseError {
             Self::Missing { file } => Some(format!("{file} is missing")),
             Self::Foreign { file, .. } => Some(format!("{file} has a damaged header")),
             Self::Corrupt { file, detail } => Some(format!("{file} is damaged ({detail})")),
+            // A lost write leaves pages of different ages, each with a valid checksum.
+            Self::Sqlite { file, source }
+                if *source == rusqlite::Error::QueryReturnedNoRows
+                    || source.sqlite_error_code() == Some(ErrorCode::ConstraintViolation) =>
+            {
+                Some(format!("{file} is damaged ({source})"))
+            }
             _ => None,
         }
     }

@@ -29,6 +29,9 @@ pub enum Unfit {
     /// The node has committed entries that the cluster has lost. A repair ends this.
     #[error("the cluster has lost writes that this node holds, and has gone on without them")]
     Diverged,
+    /// The state has another digest than that of the majority. A repair ends this.
+    #[error("its data differ from those of a majority of the voters")]
+    Differs,
     /// The same member runs on another directory. Only a new owner ends this.
     #[error(
         "this directory is a second copy of a member that runs elsewhere. To add this machine, \
@@ -56,6 +59,8 @@ struct IdentityFile {
     diverged: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     second_copy: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    differs: bool,
     /// Covers the other fields.
     checksum: u32,
 }
@@ -127,6 +132,7 @@ impl NodeRecord {
             elects_from: LogIndex(file.elects_from),
             unfit: match (file.diverged, file.outdated) {
                 _ if file.second_copy => Some(Unfit::SecondCopy),
+                _ if file.differs => Some(Unfit::Differs),
                 (true, _) => Some(Unfit::Diverged),
                 (false, outdated) => outdated.then_some(Unfit::Outdated),
             },
@@ -145,6 +151,7 @@ impl NodeRecord {
             elects_from: self.elects_from.0,
             outdated: self.unfit == Some(Unfit::Outdated),
             diverged: self.unfit == Some(Unfit::Diverged),
+            differs: self.unfit == Some(Unfit::Differs),
             second_copy: self.unfit == Some(Unfit::SecondCopy),
             checksum: 0,
         };

@@ -7,6 +7,7 @@
 //! | content | stays |
 //! |---|---|
 //! | log and state with writes that no other member has | until an operator removes them |
+//! | log and state that may have such writes, as [`UNSHARED`] says | for [`MOST_REPAIRS`] repairs |
 //! | other logs and states | until the next repair, or until the disk is full |
 //! | notes and lists of entries | for [`KEPT_NOTES`] repairs |
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use super::data_dir::{Directory, DirectoryError};
 use super::file_names::{BEFORE_REPAIR, STATE_DATABASE};
-use crate::runtime::{Access, WallTime};
+use crate::runtime::{Access, Found, WallTime};
 
 /// Says when and why the files beside it were set aside.
 const NOTE: &str = "repair.json";
@@ -89,6 +90,14 @@ impl Repairs {
         self.next - 1
     }
 
+    /// Whether the last repair has moved all files, and no new ones exist yet.
+    ///
+    /// # Errors
+    /// When the disk cannot be read.
+    pub fn has_moved_all(&self) -> Result<bool, DirectoryError> {
+        Ok(!self.home.has_stores()? && self.place(self.next).find()? == Found::Nothing)
+    }
+
     /// The notes that are less than `span` away from `now`, the oldest first.
     pub fn within(&self, span: Duration, now: WallTime) -> impl Iterator<Item = &RepairNote> {
         let age = move |note: &RepairNote| Duration::from_millis(now.millis().abs_diff(note.at_ms));
@@ -157,14 +166,16 @@ impl Repairs {
         Ok(place.shown())
     }
 
-    /// Removes old notes, and all logs and states that are no only copy.
+    /// Removes old notes, and the logs and states whose time is over.
     ///
     /// # Errors
     /// When a file cannot be removed.
     pub fn make_room(&self) -> Result<(), DirectoryError> {
         for (number, _) in self.notes.iter().filter(|(_, note)| !note.is_only_copy) {
             let (disk, place) = (self.home.disk(), self.place(*number));
-            place.remove_stores()?;
+            if number + MOST_REPAIRS as u64 <= self.next || !place.has(UNSHARED)? {
+                place.remove_stores()?;
+            }
             if number + KEPT_NOTES <= self.next {
                 // A file of an operator keeps the subdirectory.
                 let _ = disk.remove(&place.path().join(UNSHARED));
@@ -202,12 +213,14 @@ mod tests {
                 cause: String::new(),
                 is_only_copy: at_ms == 2,
             };
-            read().set_aside(&note, "entry").unwrap();
+            read()
+                .set_aside(&note, if at_ms % 9 == 1 { "entry" } else { "" })
+                .unwrap();
         }
-        assert_eq!((read().count(), with_files()), (20, vec![2, 20]));
+        assert_eq!((read().count(), with_files()), (20, vec![2, 19, 20]));
         assert_eq!(home.list().unwrap().len() as u64, KEPT_NOTES + 1);
         assert!(!read().are_too_many(WallTime::from_millis(20) + DAY));
         read().make_room().unwrap();
-        assert_eq!(with_files(), [2]);
+        assert_eq!(with_files(), [2, 19]);
     }
 }

@@ -157,7 +157,7 @@ fn warning(unfit: Unfit) -> &'static str {
         Unfit::SecondCopy => {
             "This directory is marked as unfit: it is a second copy of a member. The writes since it was copied are lost if you recover here."
         }
-        Unfit::Diverged => {
+        Unfit::Diverged | Unfit::Differs => {
             "This directory is marked as unfit: it differs from the other members. The writes that only they have are lost if you recover here."
         }
     }
@@ -260,6 +260,7 @@ fn refusal(error: RecoverError) -> Failure {
     let exit = match &error {
         RecoverError::Older { .. }
         | RecoverError::Removed
+        | RecoverError::Flawed(_)
         | RecoverError::Superseded(_)
         | RecoverError::Refused(_)
         | RecoverError::Unknown(_)
