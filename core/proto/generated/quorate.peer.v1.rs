@@ -38,6 +38,8 @@ pub struct AppendRequest {
     pub committed: ::core::option::Option<super::super::store::v1::LogId>,
     #[prost(message, optional, tag = "6")]
     pub durable: ::core::option::Option<super::super::store::v1::LogId>,
+    #[prost(uint64, tag = "30")]
+    pub quorum_missed_micros: u64,
     #[prost(message, optional, tag = "60")]
     pub acknowledged: ::core::option::Option<super::super::store::v1::LogId>,
     #[prost(uint64, tag = "80")]
@@ -380,6 +382,8 @@ pub struct ReportResponse {
     pub cert_file_expires_ms: u64,
     #[prost(bool, tag = "50")]
     pub dropped_batch: bool,
+    #[prost(uint64, tag = "30")]
+    pub clock_floor_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairReport {

@@ -95,23 +95,30 @@ impl Leadership {
         })
     }
 
-    /// Whether this node has lately heard a leader, or has led a quorum. Raft keeps the leader of
-    /// its last term, however long that one has been silent.
+    /// Whether this node has lately heard a leader that has a quorum, or has led one. Raft keeps
+    /// the leader of its last term, however long that one has been silent.
     #[must_use]
     pub fn is_in_touch(&self) -> bool {
-        !self.peers.pace().timing().is_lost(self.silence())
+        let silence = self.since_led().min(self.peers.quorum_silence());
+        !self.peers.pace().timing().is_lost(silence)
     }
 
     /// For how long this node has neither heard a leader nor led a quorum, on openraft's clock.
+    pub(super) fn silence(&self) -> Duration {
+        let (heard, _) = self.peers.heard_leader();
+        self.since_led().min(self.peers.pace().now() - heard)
+    }
+
+    /// For how long this node has not led a quorum, on openraft's clock.
     ///
     /// The time as a leader counts only as far as calls have seen it, so a task has to call this
     /// several times per election timeout.
-    pub(super) fn silence(&self) -> Duration {
+    fn since_led(&self) -> Duration {
         let acknowledged = self.acknowledged_by_quorum();
         let mut led = self.led.lock();
         *led = acknowledged.map_or(*led, |acknowledged| acknowledged.max(*led));
-        let (heard, _) = self.peers.heard_leader();
-        self.peers.pace().now() - heard.max(*led)
+        self.peers.pace().quorum().note_acknowledged(*led);
+        self.peers.pace().now() - *led
     }
 
     /// When a quorum last acknowledged this node as its leader. `None` unless it leads.

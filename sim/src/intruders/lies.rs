@@ -141,6 +141,7 @@ impl Lies {
                 index: u64::MAX,
                 agreed: Some(quorate::proto::peer::StateDigest::default()),
             }),
+            quorum_missed_micros: u64::MAX,
             heartbeat_micros: u64::MAX,
         }
     }

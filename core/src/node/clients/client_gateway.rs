@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
@@ -112,11 +113,20 @@ impl ClientGateway {
 }
 
 /// The first of these members that can be reached.
-async fn first_reached(members: impl Iterator<Item = Channel>) -> Result<Channel, EtcdError> {
-    for member in members {
+async fn first_reached(
+    mut members: impl Iterator<Item = Channel> + Clone,
+) -> Result<Channel, EtcdError> {
+    let mut has_failed = false;
+    while let Some(member) = members.next() {
         match member.reach().await {
             Ok(()) => return Ok(member),
             Err(error) => tracing::debug!(%error, "a member with data cannot be reached"),
+        }
+        // This node may be in a minority. The other dials begin now, and time out together.
+        if !std::mem::replace(&mut has_failed, true) {
+            members
+                .clone()
+                .for_each(|next| drop(next.reach().now_or_never()));
         }
     }
     Err(EtcdError::NoLeader)

@@ -29,6 +29,7 @@ use crate::raft::convert;
 use crate::raft::log::Log;
 use crate::raft::log::segments::PeerPosition;
 use crate::raft::timing::config::LONGEST_ROUND_TRIP;
+use crate::raft::timing::pace::micros;
 use crate::raft::types::{Entry, Snapshot, Types, Vote, term_of};
 use crate::runtime::{self, Elapsed};
 use crate::runtime::{fails, fault_point, planted};
@@ -138,6 +139,11 @@ impl Sender {
     }
 
     fn append_message(&self, append: &AppendEntriesRequest<Types>) -> peer::AppendRequest {
+        let committed = append.leader_commit.map_or(0, |id| id.index);
+        let missed = self
+            .peers
+            .pace()
+            .quorum_missed(append.vote.leader_id.term, committed);
         let position = self.log.peer_position(self.target);
         let position = position.filter(|position| position.term == append.vote.leader_id.term);
         let digest = self.peers.comparison().request(append.vote.leader_id.term);
@@ -151,6 +157,7 @@ impl Sender {
             acknowledged: position.map(convert::last_of),
             durable: self.log.durable().as_ref().map(convert::log_id_out),
             heartbeat_micros: self.peers.pace().micros_for(self.target),
+            quorum_missed_micros: micros(missed),
         }
     }
 

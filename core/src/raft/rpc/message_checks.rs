@@ -297,6 +297,7 @@ mod tests {
                 durable,
                 heartbeat_micros: 0,
                 digest: None,
+                quorum_missed_micros: 0,
             }
         })
     }

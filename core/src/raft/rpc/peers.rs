@@ -42,6 +42,8 @@ pub struct Peers {
     comparison: Mutex<Comparison>,
     /// When a leader was last heard from, and which one.
     heard_leader: Mutex<(RaftInstant, Option<NodeId>)>,
+    /// For how long that leader had missed its quorum then, on openraft's clock.
+    quorum_missed: Mutex<Duration>,
     /// The highest log index behind a response that this node has passed on from a peer.
     passed_on: AtomicU64,
 }
@@ -106,6 +108,7 @@ impl Peers {
             comparison: Mutex::default(),
             pace: Arc::new(Pace::new(timing)),
             heard_leader: Mutex::new((RaftInstant::real(Instant::default()), None)),
+            quorum_missed: Mutex::default(),
             passed_on: AtomicU64::new(0),
         }
     }
@@ -273,9 +276,17 @@ impl Peers {
     }
 
     /// Notes that `leader` has sent entries or a heartbeat, and takes the interval that it gives.
-    pub(crate) fn hear_leader(&self, leader: NodeId, heartbeat_micros: u64) {
+    /// It has `missed` its quorum for so long.
+    pub(crate) fn hear_leader(&self, leader: NodeId, heartbeat_micros: u64, missed: Duration) {
         self.pace.follow(heartbeat_micros);
         *self.heard_leader.lock() = (self.pace.now(), Some(leader));
+        *self.quorum_missed.lock() = self.pace.timing().shrink(missed);
+    }
+
+    /// For how long this node has heard of no leader with a quorum, on openraft's clock.
+    pub(crate) fn quorum_silence(&self) -> Duration {
+        let (heard, _) = self.heard_leader();
+        (self.pace.now() - heard).saturating_add(*self.quorum_missed.lock())
     }
 
     /// When a leader last sent entries or a heartbeat to this node, and which one.

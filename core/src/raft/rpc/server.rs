@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::try_unfold;
@@ -66,6 +67,7 @@ impl PeerService {
     ) -> Result<peer::AppendResponse, Status> {
         let leader = self.check(sender, message.route.as_ref())?;
         let (durable, heartbeat) = (message.durable, message.heartbeat_micros);
+        let missed = Duration::from_micros(message.quorum_missed_micros);
         let arrived = runtime::now();
         let own = self.replica.vote();
         let mut append = append_in(leader, &message, own.as_ref()).map_err(malformed)?;
@@ -94,7 +96,7 @@ impl PeerService {
         }
         let response = raft.append_entries(append).await.map_err(stopped)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.replica.peers().hear_leader(leader, heartbeat);
+            self.replica.peers().hear_leader(leader, heartbeat, missed);
         }
         if let (AppendEntriesResponse::Success, Some(error)) = (&response, unknown) {
             let refused = Status::failed_precondition(error.to_string());

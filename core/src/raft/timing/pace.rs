@@ -12,14 +12,19 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::config::Timing;
 use super::links::{Links, Sample};
+use super::quorum_contact::QuorumContact;
 use crate::ids::NodeId;
 use crate::raft::runtime::RaftInstant;
 use crate::runtime::{self, Instant};
+
+/// A leader learns of its quorum's acknowledgements up to this many heartbeats late.
+const USUAL_SILENCE: u32 = 3;
 
 /// The timing of a node as it follows links and disks.
 pub struct Pace {
     clock: Mutex<Clock>,
     links: Mutex<Links>,
+    quorum: Mutex<QuorumContact>,
     /// The term in which this node, as a leader, sends no heartbeats at the moment; 0 for none.
     paused_term: AtomicU64,
     /// When a leader last gave this node its interval.
@@ -58,6 +63,7 @@ impl Pace {
                 reading: RaftInstant::real(since),
             }),
             links: Mutex::default(),
+            quorum: Mutex::default(),
             paused_term: AtomicU64::new(0),
             followed: Mutex::default(),
         }
@@ -65,6 +71,23 @@ impl Pace {
 
     pub(crate) fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock()
+    }
+
+    pub(crate) fn quorum(&self) -> MutexGuard<'_, QuorumContact> {
+        self.quorum.lock()
+    }
+
+    /// For how long this node has missed its quorum. It leads in `term`, and has `committed` that
+    /// index.
+    pub(crate) fn quorum_missed(&self, term: u64, committed: u64) -> Duration {
+        let (now, timing) = (self.now(), self.timing());
+        let mut quorum = self.quorum();
+        quorum.note_progress(term, committed, now);
+        timing.stretch(
+            quorum
+                .silence(now)
+                .saturating_sub(timing.floor() * USUAL_SILENCE),
+        )
     }
 
     /// Whether a leader has given this node its interval within the last `period`.

@@ -18,7 +18,6 @@ use crate::ids::NodeId;
 use crate::proto::peer::RecallRequest;
 use crate::raft::replica::Replica;
 use crate::raft::rpc::peers::{Peers, with_timeout};
-use crate::raft::runtime::RaftInstant;
 use crate::runtime::{self, Task, watch};
 
 /// A node probes when it has heard no leader for this many heartbeats.
@@ -30,8 +29,6 @@ pub struct Pacer {
     has_leader: watch::Sender<bool>,
     /// The probes in flight, at most one for each voter.
     probes: BTreeMap<NodeId, Task<()>>,
-    /// The last term in which this node led, and when it was first seen to lead in it.
-    leading: Option<(u64, RaftInstant)>,
 }
 
 impl Pacer {
@@ -42,7 +39,6 @@ impl Pacer {
             replica,
             has_leader,
             probes: BTreeMap::new(),
-            leading: None,
         }
     }
 
@@ -73,9 +69,9 @@ impl Pacer {
         if self.replica.leads() {
             pace.adapt(me, voters, elapsed, true);
             let term = self.replica.term();
-            let leading = self.leading.filter(|(led, _)| *led == term);
-            let (_, since) = *self.leading.insert(leading.unwrap_or((term, pace.now())));
-            let silence = silence.min(pace.now() - since);
+            let now = pace.now();
+            pace.quorum().note_progress(term, 0, now);
+            let silence = pace.quorum().silence(now);
             pace.pause_in(pace.timing().pauses_heartbeats(silence).then_some(term));
         } else if silence > pace.timing().floor() * PROBES_AFTER {
             pace.adapt(me, voters, elapsed, false);

@@ -794,6 +794,7 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         compares_memory: true,
         dropped_batch: false,
         cert_file_expires_ms: 0,
+        clock_floor_ms: 0,
         keys: None,
     };
     vec![
