@@ -6,8 +6,9 @@ use super::joiner::Membership;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::view::MemberView;
 use crate::proto::store::Member;
-use crate::runtime::{self, WallTime};
+use crate::runtime;
 use crate::tls::peer::stored_hash;
+use crate::tls::validity::PROGRAM_BEGAN;
 use crate::tls::{Authority, NodeSubject, PrivateKey, Serial, TlsError};
 
 /// Keys and certificates of a new cluster and its first node.
@@ -47,13 +48,14 @@ pub fn found(cluster: ClusterId, epoch: Epoch, member: Member) -> Result<Founded
     })
 }
 
-/// Signs a certificate for a node that the leader has just admitted, or for a renewal.
+/// Signs a certificate for a node that does not run, and so cannot ask the members for the time.
+/// The node renews the certificate if its dates are wrong.
 pub fn sign(
     authority: &Authority,
     subject: &NodeSubject,
     key: crate::tls::PublicKey,
 ) -> Result<Vec<u8>, TlsError> {
-    let now: WallTime = runtime::wall();
+    let now = runtime::wall().max(PROGRAM_BEGAN);
     Ok(authority.issue_node(subject, key, serial(), now)?.to_vec())
 }
 

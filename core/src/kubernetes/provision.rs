@@ -19,7 +19,7 @@ use crate::proto::store::command::Body;
 use crate::proto::store::kubernetes_change::Change;
 use crate::proto::store::{KubernetesChange, KubernetesKeys, Member, Seat};
 use crate::raft::rpc::peers::with_timeout;
-use crate::runtime;
+use crate::runtime::{self, WallTime};
 use crate::state::Response;
 use crate::state::kubernetes::grant;
 use crate::tls::ApiKey;
@@ -137,6 +137,15 @@ fn control_planes(context: &Context, view: &MemberView) -> Vec<NodeId> {
     nodes
 }
 
+async fn signing_time(context: &Context) -> Result<WallTime, Error> {
+    context
+        .node
+        .clocks
+        .signing_time()
+        .await
+        .map_err(Error::transient)
+}
+
 fn in_time<T>(context: &Context, message: T) -> tonic::Request<T> {
     with_timeout(message, context.node.replica().timing().request_timeout())
 }
@@ -197,7 +206,7 @@ pub(super) async fn replace_keys(context: &Context, generation: u64) -> Result<(
                 let file = used.to_message().encode_to_vec();
                 context.write(SECRETS, file).await?;
             }
-            Secrets::create(generation, runtime::wall())?
+            Secrets::create(generation, signing_time(context).await?)?
         }
     };
     let file = secrets.to_message().encode_to_vec();
@@ -262,7 +271,7 @@ async fn fetch(
 }
 
 /// Renews each certificate that is missing, due, or of another subject or CA. A failed renewal
-/// keeps a certificate that still fits.
+/// keeps a certificate that still fits, and so does a clock that is known to be wrong.
 async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), Error> {
     let (before, now) = (context.held(), runtime::wall());
     let mut after = Held::clone(&before);
@@ -280,7 +289,11 @@ async fn obtain_credentials(context: &Context, me: &Seated<'_>) -> Result<(), Er
             has_changed = true;
         }
         let known = after.credentials.get(&purpose);
-        if outcome.is_err() || known.is_some_and(|it| it.is_current(&subject, authority, now)) {
+        let is_good = |it: &Credential| match context.node.clocks.behind() {
+            Some(_) => it.fits(&subject, authority),
+            None => it.is_current(&subject, authority, now),
+        };
+        if outcome.is_err() || known.is_some_and(is_good) {
             continue;
         }
         let name = purpose.name();
@@ -314,7 +327,7 @@ async fn renew(
 ) -> Result<Credential, Error> {
     let key = ApiKey::generate()?;
     let certificate = match secrets {
-        Some(secrets) => secrets.certify(me, purpose, &key.spki(), runtime::wall())?,
+        Some(secrets) => secrets.certify(me, purpose, &key.spki(), signing_time(context).await?)?,
         None => ask_certificate(context, me.view, purpose, &key)
             .await?
             .into(),

@@ -108,12 +108,13 @@ impl KubernetesService {
         let mut purposes = Purpose::ALL.into_iter();
         let purpose = purposes.find(|purpose| purpose.name() == request.purpose);
         let purpose = purpose.ok_or_else(|| Status::invalid_argument("an unknown purpose"))?;
+        let now = self.context.node.clocks.signing_time().await?;
         let view = self.context.view();
         let member = Seated::of(&view, from);
         let member = member.ok_or_else(|| Status::unavailable("the caller has no seat here"))?;
         let secrets = self.secrets(member.keys);
         let secrets = secrets.ok_or_else(|| Status::unavailable("the keys are not here"))?;
-        let issued = secrets.certify(&member, purpose, &request.public_key, runtime::wall());
+        let issued = secrets.certify(&member, purpose, &request.public_key, now);
         let issued = issued.map_err(|error| Status::permission_denied(error.to_string()))?;
         Ok(CertifyReply {
             certificate: issued.to_vec().into(),

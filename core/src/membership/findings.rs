@@ -89,7 +89,7 @@ pub enum Kind {
     SlowDisk,
     /// The round trip from the leader to a member is long.
     LongLink,
-    /// A member's clock differs from most others.
+    /// A member's clock is in the past, or differs from most others.
     Clock,
     /// A certificate expires soon, or has expired.
     Certificate,
@@ -149,7 +149,8 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
         found.extend([different(node), dropped_batch(status, node)]);
         // The report of any other member is out of date.
         if responds(node) {
-            found.extend([disk(node), link(node), clock(node, usual_clock)]);
+            let clock = past_clock(&node.name, &node.report).or_else(|| clock(node, usual_clock));
+            found.extend([disk(node), link(node), clock]);
             found.extend([own_certificate(node, now), certificate_file(node, now)]);
         }
     }
@@ -177,7 +178,14 @@ pub fn find_without_leader(
         _ => Remedy::RestoreQuorum(others.collect()),
     };
     let quorum = Finding::of_cluster(Kind::NoQuorum, problem, remedy);
-    with_advice(vec![trouble(&view.name(me), own), Some(quorum)], None)
+    with_advice(
+        vec![
+            trouble(&view.name(me), own),
+            Some(quorum),
+            past_clock(&view.name(me), own),
+        ],
+        None,
+    )
 }
 
 fn with_advice(found: Vec<Option<Finding>>, status: Option<&Status>) -> Vec<Finding> {
@@ -522,11 +530,24 @@ fn link(node: &NodeStatus) -> Option<Finding> {
 fn usual_clock(status: &Status) -> i64 {
     let holders = status.nodes.iter().filter(|node| node.role.holds_data());
     let mut ahead: Vec<i64> = holders
+        .filter(|node| node.report.clock_floor.is_none())
         .filter_map(|node| node.report.clock_ahead_ms)
         .collect();
     ahead.sort_unstable();
     let middle = ahead.len().saturating_sub(1) / 2;
     ahead.get(middle).copied().unwrap_or(0)
+}
+
+fn past_clock(name: &str, report: &NodeReport) -> Option<Finding> {
+    let problem = format!(
+        "its clock is wrong: it shows a time before {}, when its certificate began. Nothing is signed by that clock",
+        report.clock_floor?
+    );
+    let advice = "Set it, as with `timedatectl set-ntp true`. If it is right, move node.crt out of a voter's data directory and restart that voter";
+    Some(Finding {
+        member: Some(name.to_owned()),
+        ..Finding::of_cluster(Kind::Clock, problem, advice)
+    })
 }
 
 fn clock(node: &NodeStatus, usual: i64) -> Option<Finding> {

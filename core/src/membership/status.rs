@@ -235,6 +235,9 @@ pub struct NodeReport {
     pub heartbeat_ms: Option<f64>,
     /// How far its clock is ahead of the leader's.
     pub clock_ahead_ms: Option<i64>,
+    /// Set if it knows that its clock is wrong: a past time that the clock has not reached.
+    #[serde(skip)]
+    pub clock_floor: Option<WallTime>,
     /// When its certificate expires, in milliseconds since the Unix epoch.
     pub certificate_expires_ms: Option<u64>,
     /// The same for the certificate in its `--cert-file`, if it has one.

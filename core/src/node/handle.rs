@@ -50,7 +50,7 @@ pub struct NodeHandle {
     pub(super) rotator: Arc<Rotator>,
     pub(super) changes: Arc<MemberChanges>,
     pub(super) admission: Arc<Admission>,
-    pub(super) clocks: Arc<MemberClocks>,
+    pub(crate) clocks: Arc<MemberClocks>,
     /// Serves the calls about Kubernetes, if this node runs it.
     kubernetes: OnceLock<Weak<dyn Service>>,
     pub(super) sql: Arc<SqlService>,
@@ -84,7 +84,12 @@ impl NodeHandle {
             peer_port,
         });
         let node = || Arc::clone(&context);
-        let signing_key = Arc::new(SigningKey::new(node(), files.clone(), signers));
+        let signing_key = Arc::new(SigningKey::new(
+            node(),
+            clocks.clone(),
+            files.clone(),
+            signers,
+        ));
         let certificates = Certificates::new(node(), signing_key.clone(), files, client_port);
         let certificates = Arc::new(certificates);
         let status = StatusBoard::new(

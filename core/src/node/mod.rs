@@ -48,6 +48,7 @@ pub use directory::{recover, restore};
 pub use error::{JumpError, NodeError};
 pub use handle::NodeHandle;
 pub use members::admission::{Invitation, InviteError};
+pub use members::member_clocks::UnknownTime;
 pub use services::{access, admin_service};
 
 use crate::etcd::{AllowedHosts, ClientApi, MAX_HEADER_BYTES, MAX_STREAMS};
@@ -150,7 +151,7 @@ impl Node {
         let found = identity::find_owner(&directory, beginning)?;
         match (check_clock(runtime::wall()), &found) {
             (Err(why), None) => return Err(NodeError::Clock(why)),
-            // No other node accepts this node's certificate until the clock is set.
+            // The node takes part in Raft, and signs nothing by this clock.
             (Err(why), Some(_)) => tracing::warn!("{why}"),
             (Ok(()), _) => {}
         }

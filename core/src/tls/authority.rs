@@ -175,6 +175,17 @@ impl Authority {
         serial: Serial,
         now: WallTime,
     ) -> Result<CertificateDer<'static>, TlsError> {
+        self.issue_node_for(subject, key, serial, Validity::starting(now, NODE_LIFE))
+    }
+
+    /// As [`Self::issue_node`], with these dates.
+    pub fn issue_node_for(
+        &self,
+        subject: &NodeSubject,
+        key: PublicKey,
+        serial: Serial,
+        dates: Validity,
+    ) -> Result<CertificateDer<'static>, TlsError> {
         let NodeSubject {
             epoch,
             node,
@@ -205,7 +216,7 @@ impl Authority {
         ];
         let mut parameters = end_entity(names, usages, serial);
         parameters.distinguished_name = request::subject(node);
-        Validity::starting(now, NODE_LIFE).apply(&mut parameters);
+        dates.apply(&mut parameters);
         self.sign(&parameters, key)
     }
 

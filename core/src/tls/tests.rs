@@ -186,18 +186,14 @@ fn an_expired_certificate_is_accepted_only_for_a_key_in_the_member_table() {
 }
 
 #[test]
-fn a_signer_whose_clock_is_a_day_ahead_locks_nobody_out() {
+fn a_clock_that_is_behind_the_signers_locks_nobody_out() {
     let cluster = Cluster::new(CLUSTER, 100);
     let issued =
         |node, hours| cluster.issue(node, 10, runtime::wall() + Duration::from_hours(hours));
-    for hours in [0, 2, 24] {
+    for hours in [0, 2, 24, 26, 3 * 365 * 24] {
         between(&cluster, &issued(2, hours), &cluster.credentials(1)).unwrap();
         between(&cluster, &cluster.credentials(2), &issued(1, hours)).unwrap();
     }
-    let refused = between(&cluster, &issued(2, 26), &cluster.credentials(1));
-    assert!(refusal(refused).contains("not valid yet"));
-    let refused = between(&cluster, &cluster.credentials(2), &issued(1, 26));
-    assert!(refusal(refused).contains("not valid yet"));
     let foreign = Cluster::new(CLUSTER, 101);
     let early = foreign.issue(2, 10, runtime::wall() + Duration::from_hours(2));
     assert!(between(&cluster, &early, &cluster.credentials(1)).is_err());

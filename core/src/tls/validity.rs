@@ -41,6 +41,23 @@ impl Validity {
         }
     }
 
+    /// The dates of the node's certificate that replaces this one at `now`.
+    ///
+    /// If this one has expired, the machine was off for months, or its clock is ahead. The new
+    /// certificate then keeps the old beginning, so that it does not make a corrected clock look
+    /// wrong.
+    #[must_use]
+    pub fn renewed(self, now: WallTime) -> Self {
+        let usual = Self::starting(now, NODE_LIFE);
+        match now > self.not_after {
+            true => Self {
+                not_before: self.not_before,
+                ..usual
+            },
+            false => usual,
+        }
+    }
+
     /// The dates of a certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let millis = |seconds: i64| {
@@ -67,21 +84,23 @@ impl Validity {
         })
     }
 
-    /// The moment when a third of its life is left.
+    /// The moment when a third of its life is left, or of the usual life if that is shorter.
     #[must_use]
     pub fn renewal_due(&self) -> WallTime {
         let life = self
             .not_after
             .millis()
             .saturating_sub(self.not_before.millis());
-        WallTime::from_millis(self.not_before.millis() + life / 3 * 2)
+        self.not_after - Duration::from_millis(life).min(NODE_LIFE + BACK_DATED) / 3
     }
 
-    /// Whether the certificate should be replaced now. A certificate that is not valid yet was
-    /// issued while a clock was ahead.
+    /// Whether the certificate should be replaced now. A certificate that is not valid yet, or is
+    /// valid for too long, was issued while a clock was ahead.
     #[must_use]
     pub fn needs_renewal(&self, now: WallTime) -> bool {
-        now >= self.renewal_due() || now < self.not_before
+        now >= self.renewal_due()
+            || now < self.not_before
+            || now + NODE_LIFE + BACK_DATED < self.not_after
     }
 
     /// Describes for an operator until when the certificate is valid, and what happens then.

@@ -1,7 +1,6 @@
 //! The certificate verifiers for rustls. The ordinary verifiers check chains, dates, names and
-//! signatures. The verifiers here wrap them and reject more peers. They accept more in two cases: a
-//! certificate that becomes valid within [`ACCEPTED_EARLY`], and the expired certificate of a key
-//! that is in the member table.
+//! signatures. The verifiers here wrap them and reject more peers. They accept more dates, so
+//! that a wrong clock keeps no member out of Raft: see [`verify_node`] and [`ACCEPTED_EARLY`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +23,8 @@ use super::peer::{Standing, judge};
 use super::signature_cache::ed25519_once;
 use crate::membership::{MemberView, SharedView};
 
-/// A member accepts a certificate this long before it is valid. The clocks of its signer and its
-/// owner may both have been ahead, and a node that others refuse cannot ask for another one. A day
-/// covers a clock that was set to the wrong time zone.
+/// A client's certificate is accepted this long before it is valid. A day covers a clock that was
+/// set to the wrong time zone.
 const ACCEPTED_EARLY: Duration = Duration::from_secs(24 * 3_600);
 
 /// Verifies nodes, on both sides of a connection between two of them.
@@ -75,12 +73,13 @@ impl PeerVerifier {
     }
 }
 
-/// Verifies at `now`, or at the certificate's beginning if that is within [`ACCEPTED_EARLY`].
+/// Verifies at `now`, or at the certificate's beginning if that is at most `early` later.
 fn now_or_soon<T>(
     now: UnixTime,
+    early: Duration,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let latest = now.as_secs().saturating_add(ACCEPTED_EARLY.as_secs());
+    let latest = now.as_secs().saturating_add(early.as_secs());
     match verify(now) {
         Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
             not_before, ..
@@ -90,6 +89,9 @@ fn now_or_soon<T>(
 }
 
 /// Verifies a node's certificate with `verify`, and then judges the node by the view.
+///
+/// A certificate that is not valid yet is accepted. The CA has signed it already, so one of two
+/// clocks is wrong, and no right of a node depends on that date.
 ///
 /// A certificate that has merely expired is accepted if its key is in the member table. Otherwise a
 /// member that was switched off for months could never ask for a new one. Removal does not rely on
@@ -103,7 +105,7 @@ fn verify_node<T>(
     let identity = PeerIdentity::from_certificate(end_entity);
     let is_member = |identity: &PeerIdentity| judge(view, identity) == Ok(Standing::Member);
     let verified =
-        match now_or_soon(now, &verify) {
+        match now_or_soon(now, Duration::MAX, &verify) {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after, ..
             })) if identity.as_ref().is_ok_and(is_member) => verify(not_after)?,
@@ -246,7 +248,7 @@ impl ClientCertVerifier for ApiClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = now_or_soon(now, |at| {
+        let verified = now_or_soon(now, ACCEPTED_EARLY, |at| {
             self.chains
                 .verify_client_cert(end_entity, intermediates, at)
         })?;

@@ -144,9 +144,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
     /// Plugs the machines of a cluster in, without starting them.
     pub fn plug(world: &'world mut SimulatedWorld<E>, options: Options) -> Self {
         let nodes: Vec<HostId> = (1..=options.nodes).map(HostId::new).collect();
-        if options.ages {
-            quorate::runtime::buggify::set_limit("limit/renewal.seconds", 1);
-        }
+
         let registry: Registry = Arc::default();
         let operator: SharedOperator = Arc::default();
         operator.lock().worker = options.kubernetes.then(|| HostId::new(options.nodes + 1));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use super::member_clocks::MemberClocks;
+use super::member_clocks::{MemberClocks, UnknownTime};
 use super::signing_key::SigningKey;
 use super::status_board::StatusBoard;
 use crate::join::clock_skew::Gap;
@@ -13,7 +13,7 @@ use crate::join::inviter::{Leadership, Proposal};
 use crate::join::line::KubernetesHint;
 use crate::join::service::{Host, Known};
 use crate::join::{JoinLine, Token, TokenId, bootstrap, signed_response};
-use crate::membership::{Address, MemberView, addresses};
+use crate::membership::{Address, MemberView, Signer, addresses};
 use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::proto::join::{Admitted, RelayedSubmit, RoleWanted, SubmitReply};
@@ -46,6 +46,9 @@ pub enum InviteError {
     /// This machine's clock is far from those of the other members.
     #[error("this machine's clock is {0} the other members': set the one that is wrong first")]
     Clock(Gap),
+    /// All clocks are known to be wrong.
+    #[error(transparent)]
+    Time(#[from] UnknownTime),
     /// The cluster could not be asked, or did not respond in time.
     #[error(transparent)]
     Proposal(#[from] ProposeError),
@@ -98,6 +101,7 @@ impl Admission {
         invitation: Invitation,
     ) -> Result<(JoinLine, store::Token), InviteError> {
         let token = Token::from_secret(*bootstrap::key().seed());
+        self.clocks.signing_time().await?;
         if let Some(gap) = self.clocks.gap().await {
             return Err(InviteError::Clock(gap));
         }
@@ -225,7 +229,7 @@ pub(crate) fn refusal(error: InviteError) -> Status {
         InviteError::Proposal(ProposeError::Unknown) => {
             Status::unknown("the cluster did not answer in time: it may or may not be done")
         }
-        InviteError::Proposal(_) => Status::unavailable(text),
+        InviteError::Proposal(_) | InviteError::Time(_) => Status::unavailable(text),
         InviteError::Clock(_) | InviteError::Rejected(_) | InviteError::NoAddress => {
             Status::failed_precondition(text)
         }
@@ -260,6 +264,8 @@ impl Host for Admission {
         } else {
             runtime::wall()
         };
+        // A leader that cannot sign must not use the token up.
+        let lacks_time = leads && self.clocks.signing_time().await.is_err();
         Known {
             view: self.node.members.view(),
             lost: self.status.lost(),
@@ -273,7 +279,10 @@ impl Host for Admission {
             } else {
                 Leadership::Elsewhere
             },
-            signer: self.signing_key.signer(),
+            signer: match lacks_time {
+                true => Signer::Missing,
+                false => self.signing_key.signer(),
+            },
         }
     }
 
@@ -303,11 +312,17 @@ impl Host for Admission {
         key: PublicKey,
         view: &MemberView,
     ) -> Option<Admitted> {
+        let now = self.clocks.signing_time().await.ok()?;
         let authority = self.signing_key.get()?;
-        let certificate = bootstrap::sign(&authority, &subject, key)
+        let certificate = authority
+            .issue_node(&subject, key, bootstrap::serial(), now)
             .inspect_err(|error| tracing::error!(%error, "a certificate could not be signed"))
             .ok()?;
-        Some(signed_response::sign(&authority, certificate, view))
+        Some(signed_response::sign(
+            &authority,
+            certificate.to_vec(),
+            view,
+        ))
     }
 
     async fn relay(&self, request: RelayedSubmit) -> Option<SubmitReply> {

@@ -17,20 +17,32 @@ use crate::node::context::NodeContext;
 use crate::node::discovery::leader::Decider;
 use crate::node::lasting_failure::LastingFailure;
 use crate::proto::join::{RenewReply, RenewRequest};
-use crate::runtime::{self, fault_point, limit};
+use crate::runtime::{self, fault_point};
 use crate::tls::client_authority::server_hosts;
 use crate::tls::client_port::ServerIdentity;
 use crate::tls::config::Credentials;
+use crate::tls::validity::NODE_LIFE;
 use crate::tls::{ApiKey, ClientPort, NodeSubject, TlsError, Validity, name, request};
 
-/// How often a node checks the dates of its certificates.
+/// How often a node checks the dates of its certificates, unless its clock is set.
 const RENEWAL_ROUND: Duration = Duration::from_secs(600);
 /// The first pause after a renewal. It doubles while another renewal is due.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The longest such pause.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The longest such pause. A renewal may wait for a clock, and clients wait for the renewal.
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// A failure is logged after so many attempts. The first ones after a start usually find no leader.
+const QUIET_ATTEMPTS: u32 = 7;
 /// How often the operator's file of trusted CAs is read while no client connects.
 const RELOAD_ROUND: Duration = Duration::from_secs(2);
+
+/// Why certificates are renewed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Due {
+    /// Only their dates do not fit this node's clock.
+    Dates,
+    /// They have another CA, right to vote or host than the member view asks for.
+    Content,
+}
 
 /// Renews certificates here if the signing key is here, and otherwise at the leader.
 pub(crate) struct Certificates {
@@ -74,11 +86,14 @@ impl Certificates {
 
     /// Signs new certificates for a member. Its certificate as a member is for the key that it was
     /// admitted with and no other.
-    pub(crate) fn issue_again(
+    pub(crate) async fn issue_again(
         &self,
         node: NodeId,
         asked: &RenewRequest,
     ) -> Result<RenewReply, Status> {
+        // A node without the key does not ask the members for the time.
+        self.signing_key.require()?;
+        let now = self.signing_key.clocks.signing_time().await?;
         let invalid = |error: TlsError| Status::invalid_argument(error.to_string());
         let view = self.node.members.newest_view();
         let key = request::check(&asked.csr, view.cluster, node).map_err(invalid)?;
@@ -95,15 +110,20 @@ impl Certificates {
         if self.signing_key.is_sent_to(node) || node == self.node.identity().node {
             subject = subject.with_vote(view.index);
         }
-        let certificate = bootstrap::sign(&authority, &subject, key)
+        let dates = match node == self.node.identity().node {
+            true => self.node.replica.peers().tls().validity().renewed(now),
+            false => Validity::starting(now, NODE_LIFE),
+        };
+        let certificate = authority
+            .issue_node_for(&subject, key, bootstrap::serial(), dates)
             .map_err(|error| Status::internal(error.to_string()))?;
         let mut reply = RenewReply {
-            certificate: certificate.into(),
+            certificate: certificate.to_vec().into(),
             ..RenewReply::default()
         };
         if !asked.server_key.is_empty() {
             let (clients, serial) = (authority.clients(), bootstrap::serial());
-            let issued = clients.issue_server(member, &asked.server_key, serial, runtime::wall());
+            let issued = clients.issue_server(member, &asked.server_key, serial, now);
             reply.server_certificate = issued.map_err(invalid)?.to_vec().into();
         }
         Ok(reply)
@@ -112,19 +132,21 @@ impl Certificates {
     /// Renews this node's certificates whenever that is due.
     pub(crate) async fn run(&self) {
         let mut views = self.node.replica.peers().shared_view().subscribe();
-        let (mut failure, mut backoff) = (LastingFailure::default(), BACKOFF_MIN);
+        let (mut failure, mut attempts) = (LastingFailure::default(), 0);
         loop {
-            let view = Arc::clone(&views.borrow_and_update());
-            if !self.is_due(&view) {
-                backoff = BACKOFF_MIN;
-                let round = limit!("limit/renewal.seconds", RENEWAL_ROUND.as_secs() as usize);
-                let _ = runtime::timeout(Duration::from_secs(round as u64), views.changed()).await;
+            let (view, checked) = (Arc::clone(&views.borrow_and_update()), runtime::now());
+            let Some(due) = self.due(&view) else {
+                attempts = 0;
+                tokio::select! {
+                    biased;
+                    _ = runtime::timeout(RENEWAL_ROUND, views.changed()) => {}
+                    () = self.signing_key.clocks.set_since(checked) => {}
+                }
                 continue;
-            }
-            match self.renew().await {
+            };
+            match self.renew_for(due).await {
                 Ok(()) => drop(failure.ends()),
-                // The first attempts after a start usually find no leader yet.
-                Err(error) if backoff == BACKOFF_MAX && failure.begins(&error) => {
+                Err(error) if attempts == QUIET_ATTEMPTS && failure.begins(&error) => {
                     tracing::warn!(
                         error,
                         "the node's certificate could not be renewed; it is tried again"
@@ -132,8 +154,8 @@ impl Certificates {
                 }
                 Err(_) => {}
             }
-            runtime::sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            runtime::sleep((BACKOFF_MIN * (1 << attempts)).min(BACKOFF_MAX)).await;
+            attempts = (attempts + 1).min(QUIET_ATTEMPTS);
         }
     }
 
@@ -188,37 +210,44 @@ impl Certificates {
 
     /// A renewal is due when a third of a certificate's life is left, after a rotation, when the
     /// right to vote does not match the role, and when the client addresses have changed.
-    fn is_due(&self, view: &MemberView) -> bool {
+    fn due(&self, view: &MemberView) -> Option<Due> {
         let (tls, me) = (self.node.replica.peers().tls(), self.node.identity().node);
-        let Some(row) = view.members.get(&me) else {
-            return false;
-        };
+        let row = view.members.get(&me)?;
         let votes = view.voters().contains(&me);
         let has_wrong_right = match tls.may_vote() {
             true => !votes && self.signing_key.get().is_none(),
             false => votes,
         };
-        let now = runtime::wall();
-        let is_good = |own: &ServerIdentity| {
-            name::hosts(&own.certificate) == server_hosts(row)
-                && Validity::of(&own.certificate).is_ok_and(|dates| !dates.needs_renewal(now))
-        };
-        has_wrong_right
-            || tls.validity().needs_renewal(now)
+        let needs_server = self.needs_server_identity(view);
+        let server = self.server.lock().clone().filter(|_| needs_server);
+        let has_hosts = |own: &ServerIdentity| name::hosts(&own.certificate) == server_hosts(row);
+        if has_wrong_right
             || !self.are_current(view)
-            || self.needs_server_identity(view) && !self.server.lock().as_ref().is_some_and(is_good)
+            || needs_server && !server.as_ref().is_some_and(has_hosts)
+        {
+            return Some(Due::Content);
+        }
+        let server = server.and_then(|own| Validity::of(&own.certificate).ok());
+        let mut dates = server.into_iter().chain([tls.validity()]);
+        dates
+            .any(|it| it.needs_renewal(runtime::wall()))
+            .then_some(Due::Dates)
     }
 
     /// Renews this node's certificates if that is due. [`Self::run`] retries after an error.
     pub(crate) async fn renew_if_due(&self) {
-        if self.is_due(&self.node.members.view()) {
-            let _ = self.renew().await;
+        if let Some(due) = self.due(&self.node.members.view()) {
+            let _ = self.renew_for(due).await;
         }
     }
 
     /// Gets new certificates, signed here if the key is here, and otherwise by the leader. The
     /// member's key stays, and the client port gets a new one.
     pub(crate) async fn renew(&self) -> Result<(), String> {
+        self.renew_for(Due::Content).await
+    }
+
+    async fn renew_for(&self, due: Due) -> Result<(), String> {
         let _one_at_a_time = self.renewing.lock().await;
         let text = |error: TlsError| error.to_string();
         let tls = self.node.replica.peers().tls();
@@ -237,19 +266,14 @@ impl Certificates {
                 .map_or_else(Vec::new, ApiKey::spki)
                 .into(),
         };
-        let reply = match self.issue_again(me.node, &asked) {
+        let reply = match self.issue_again(me.node, &asked).await {
             Ok(reply) => reply,
+            Err(status) if self.node.replica.leads() => return Err(status.message().to_owned()),
             Err(_) => self.ask_leader_to_renew(asked).await?,
         };
         fault_point!("buggify/certificate.signed");
         let certificate = CertificateDer::from(reply.certificate.to_vec());
-        // Clients refuse a certificate that is not valid yet, and the old one still is valid.
-        if let Some(why) = Validity::of(&certificate)
-            .map_err(text)?
-            .not_good_yet(runtime::wall())
-        {
-            return Err(why);
-        }
+        self.check_dates(Validity::of(&certificate).map_err(text)?, due)?;
         let view = self.node.members.view();
         let issuer = name::issuer_among(&certificate, &view.trusted);
         let issuer = issuer.ok_or("no trusted CA has signed the new certificate")?;
@@ -269,6 +293,20 @@ impl Certificates {
         tracing::info!("the node's certificate was renewed");
         fault_point!("buggify/certificate.kept");
         Ok(())
+    }
+
+    /// Refuses a new certificate that would be no better than the old one.
+    fn check_dates(&self, new: Validity, due: Due) -> Result<(), String> {
+        let now = runtime::wall();
+        match (due, new.not_good_yet(now)) {
+            (Due::Content, _) if self.signing_key.clocks.behind().is_some() => Ok(()),
+            // Clients refuse a certificate that is not valid yet, and the old one still is valid.
+            (_, Some(why)) => Err(why),
+            (Due::Dates, None) if new.needs_renewal(now) => {
+                Err("this machine's clock is months ahead of the other members'".to_owned())
+            }
+            (_, None) => Ok(()),
+        }
     }
 
     async fn ask_leader_to_renew(&self, asked: RenewRequest) -> Result<RenewReply, String> {

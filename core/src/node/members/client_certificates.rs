@@ -71,11 +71,12 @@ impl ClientCertificates {
             ));
         }
         wait_for_first_command(&self.node).await;
+        let now = self.signing_key.clocks.signing_time().await?;
         // Read before the key. The cluster rejects the generation if a rotation comes in between.
         let generation = self.node.members.newest_view().keys.generation();
         let authority = self.signing_key.require()?;
         let authority = authority.clients();
-        let (serial, now) = (bootstrap::serial(), runtime::wall());
+        let serial = bootstrap::serial();
         let validity = Validity::starting(now, life);
         let certificate = authority.issue_client(&name, &request.public_key, serial, validity);
         let certificate =

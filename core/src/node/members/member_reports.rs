@@ -114,6 +114,8 @@ impl Inquiry {
             round_trip_ms: pace.round_trip(self.node).map(millis),
             heartbeat_ms: Some(millis(pace.timing_to(self.node).heartbeat())),
             clock_ahead_ms: Some(signed(report.wall_ms) - signed(runtime::wall().millis())),
+            clock_floor: (report.clock_floor_ms > 0)
+                .then(|| runtime::WallTime::from_millis(report.clock_floor_ms)),
             // A node that cannot read its own certificate reports zero.
             certificate_expires_ms: Some(report.certificate_expires_ms).filter(|at| *at > 0),
             cert_file_expires_ms: Some(report.cert_file_expires_ms).filter(|at| *at > 0),

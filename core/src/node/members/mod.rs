@@ -7,7 +7,8 @@
 //! | `client_certificates.rs` | certificates of clients: issued, listed and revoked |
 //! | `rotation.rs` | replaces the cluster's CAs |
 //! | `signing_key.rs` | the keys of the cluster's CAs, on voters |
-//! | `member_clocks.rs` | the time by the members' clocks, for tokens |
+//! | `own_clock.rs` | whether this machine's clock is known to be wrong |
+//! | `member_clocks.rs` | the time by the members' clocks, for tokens and certificates |
 //! | `member_changes.rs` | how a member changes its row, leaves, and is removed |
 //! | `role_controller.rs` | on the leader: carries out the planner's steps |
 //! | `role_changes.rs` | translates between the member table and Raft's membership |
@@ -27,6 +28,7 @@ mod leader_observations;
 pub(super) mod member_changes;
 pub(super) mod member_clocks;
 mod member_reports;
+mod own_clock;
 pub(super) mod repair;
 mod role_changes;
 pub(super) mod role_controller;

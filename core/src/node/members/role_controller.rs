@@ -492,11 +492,16 @@ impl RoleController {
                     let mut farewell = self.replica.peers().membership(node);
                     let timeout = self.replica.peers().pace().timing_to(node).heartbeat() * 4;
                     let now = self.clocks.now().await;
+                    // If no clock is right, the end of this node's certificate stands for the time.
+                    let latest = match self.clocks.signing_time().await {
+                        Ok(_) => now,
+                        Err(_) => self.replica.peers().tls().validity().not_after,
+                    };
                     let remove = store::MemberRemove {
                         id: node.0,
                         at_ms: now.millis(),
                         // The member's certificate may have been renewed a moment ago.
-                        keep_until_ms: (now + NODE_LIFE).millis(),
+                        keep_until_ms: (latest + NODE_LIFE).millis(),
                     };
                     self.replica
                         .command(store::command::Body::MemberRemove(remove))

@@ -147,6 +147,11 @@ impl Rotator {
         let caught_up = self.node.catch_up().await;
         caught_up.map_err(|status| status.message().to_owned())?;
         let me = self.node.identity().node;
+        let signing_time = self
+            .clocks
+            .signing_time()
+            .await
+            .map_err(|error| error.to_string())?;
         let now = self.clocks.now().await;
         self.ask(reports).await;
         let view = self.node.members.newest_view();
@@ -167,7 +172,7 @@ impl Rotator {
                 self.signing_key.hand_over_next(voter).await?;
                 return Ok(Duration::ZERO);
             }
-            Some(RotationStep::Create) => self.create(&view)?,
+            Some(RotationStep::Create) => self.create(&view, signing_time)?,
             Some(RotationStep::Advance) => Change::Advance(RotationAdvance {
                 phase: view.keys.phase().into(),
                 generation: view.keys.newest().map_or(0, |cas| cas.generation),
@@ -204,9 +209,8 @@ impl Rotator {
     }
 
     /// Creates the next CAs and keeps their keys. Returns the command that announces them.
-    fn create(&self, view: &MemberView) -> Result<Change, String> {
+    fn create(&self, view: &MemberView, now: WallTime) -> Result<Change, String> {
         let text = |error: TlsError| error.to_string();
-        let now = runtime::wall();
         let next = Authority::create(view.cluster, bootstrap::key(), bootstrap::serial(), now);
         let next = next.map_err(text)?;
         let cross = self.signing_key.get().map(|old| {

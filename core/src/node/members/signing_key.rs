@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use super::admission::change_keys;
+use super::member_clocks::MemberClocks;
 use crate::ids::NodeId;
 use crate::join::identity_files::IdentityFiles;
 use crate::membership::{Role, Signer};
@@ -23,6 +24,8 @@ use crate::tls::Authority;
 /// The signing keys, in memory and on disk.
 pub(crate) struct SigningKey {
     node: Arc<NodeContext>,
+    /// The source of the time by which the keys sign.
+    pub(super) clocks: Arc<MemberClocks>,
     files: IdentityFiles,
     /// The newest first.
     held: Mutex<Vec<Authority>>,
@@ -57,9 +60,15 @@ impl Recipient {
 }
 
 impl SigningKey {
-    pub(crate) fn new(node: Arc<NodeContext>, files: IdentityFiles, held: Vec<Authority>) -> Self {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        clocks: Arc<MemberClocks>,
+        files: IdentityFiles,
+        held: Vec<Authority>,
+    ) -> Self {
         Self {
             node,
+            clocks,
             files,
             held: Mutex::new(held),
             sent_to: Recipient::default(),

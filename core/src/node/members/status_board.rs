@@ -182,6 +182,7 @@ impl StatusBoard {
     pub(crate) fn without_leader(&self, reason: &str) -> StatusReply {
         let (replica, view) = (&self.node.replica, self.node.members.view());
         let own = NodeReport {
+            clock_floor: self.signing_key.clocks.behind(),
             problem: replica.problem().reason(),
             disk_full: Some(replica.problem().is_full()),
             lacks_raft: self.node.record.holds_log() && replica.raft().is_none(),
@@ -263,6 +264,7 @@ impl StatusBoard {
             holds_log: self.role.may_hold_log(),
             holds_signer: self.signing_key.signer() == Signer::Held,
             certificate_expires_ms: expires.millis(),
+            clock_floor_ms: self.signing_key.clocks.behind().map_or(0, WallTime::millis),
             cert_file_expires_ms: file_expires.map_or(0, WallTime::millis),
             keys: view.keys.rotation.is_some().then(|| self.key_report()),
             repair: Some(self.role.repair.report()),

@@ -129,7 +129,7 @@ impl MembershipService {
     }
 
     async fn renew(&self, from: NodeId, request: RenewRequest) -> Result<RenewReply, Status> {
-        self.node.certificates.issue_again(from, &request)
+        self.node.certificates.issue_again(from, &request).await
     }
 
     async fn show(&self, request: MemberView) -> Result<ViewTaken, Status> {
