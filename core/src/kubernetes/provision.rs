@@ -1,6 +1,7 @@
 //! Obtains what the programs need: the cluster's settings, this member's seat, the shared secrets,
 //! and the certificates. Each step may be repeated, and does nothing when its result is there.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::membership::MemberView;
 use crate::proto::join::{CertifyRequest, KubernetesSecrets, KubernetesSecretsRequest};
 use crate::proto::store::command::Body;
 use crate::proto::store::kubernetes_change::Change;
-use crate::proto::store::{KubernetesChange, KubernetesKeys, Member, Seat};
+use crate::proto::store::{Kubernetes, KubernetesChange, KubernetesKeys, Member, Seat};
 use crate::raft::rpc::peers::with_timeout;
 use crate::runtime::{self, WallTime};
 use crate::state::Response;
@@ -27,6 +28,9 @@ use crate::tls::ApiKey;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A transient error this soon after the start is normal, because the store has no leader yet.
 const SETTLING: Duration = Duration::from_secs(3);
+/// The beginning of a reserved range, which no machine has.
+const NOWHERE: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
+
 /// The secrets that the state names.
 const SECRETS: &str = "pki/secrets";
 
@@ -74,7 +78,7 @@ async fn provide(context: &Context) -> Result<(), Error> {
     };
     let asked = context.local.seat(row);
     if !has_seat(&view, asked) {
-        grant(kubernetes, row, asked).map_err(NeedsOperator)?;
+        let asked = next_seat(kubernetes, row, asked).map_err(NeedsOperator)?;
         return enroll(context, &view, asked).await;
     }
     if row.spare_only {
@@ -89,6 +93,26 @@ async fn provide(context: &Context) -> Result<(), Error> {
     let me = Seated::of(&view, context.me())
         .ok_or_else(|| Error::transient("no control plane has created the keys yet"))?;
     obtain_credentials(context, &me).await
+}
+
+/// The seat to ask for next, on the way to the `wanted` one.
+///
+/// A worker cannot take the address of another seat. Workers that have traded addresses would wait
+/// for one another, so each first gives its old address up.
+fn next_seat(kubernetes: &Kubernetes, row: &Member, wanted: Seat) -> Result<Seat, String> {
+    let Err(refusal) = grant(kubernetes, row, wanted) else {
+        return Ok(wanted);
+    };
+    let seats = || kubernetes.seats.iter();
+    let is_in_the_way =
+        |it: &Seat| it.node != row.id && it.api_minor == 0 && it.address == wanted.address;
+    match seats().find(|it| it.node == row.id && it.address < NOWHERE.to_bits()) {
+        Some(own) if row.spare_only && seats().any(is_in_the_way) => Ok(Seat {
+            address: NOWHERE.to_bits() + own.subnet,
+            ..wanted
+        }),
+        _ => Err(refusal),
+    }
 }
 
 /// Writes the held keys again whose files have disappeared.

@@ -5,18 +5,17 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::Acceptor;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ConnectionCommon, ServerConfig};
-use tokio::io::BufWriter;
+use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
 use super::config::{self, Credentials, FORWARD_PROTOCOL, JOIN_PROTOCOL, PEER_PROTOCOL};
 use super::key::{KeyHash, PrivateKey};
-use super::name::{PeerIdentity, cluster_dns, issuer_among, node_dns, server_name};
+use super::name::{ANY_MEMBER, PeerIdentity, cluster_dns, issuer_among, node_dns, server_name};
 use super::peer::{judge, may_stay};
 use super::{TlsError, Validity};
 use crate::ids::{ClusterId, LogIndex, NodeId};
@@ -194,8 +193,32 @@ impl NodeTls {
             tls: self.clone(),
             node,
             purpose: Purpose::Own,
-            next: Arc::default(),
+            failed: Arc::default(),
         }
+    }
+
+    /// The member that listens at `address`. `None` if the handshake fails.
+    pub(crate) async fn identify(&self, address: &str) -> Option<NodeId> {
+        let mut stream = self.dial_at(address, ANY_MEMBER, Purpose::Own).await.ok()?;
+        let certificate = stream.get_ref().1.peer_certificates()?.first()?;
+        let node = PeerIdentity::from_certificate(certificate).ok()?.node;
+        // Without HTTP/2's preface the member would log a failed handshake.
+        let _ = stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+        let _ = stream.shutdown().await;
+        Some(node)
+    }
+
+    async fn dial_at(
+        &self,
+        address: &str,
+        name: &str,
+        purpose: Purpose,
+    ) -> io::Result<client::TlsStream<Box<dyn Stream>>> {
+        let stream = runtime::connect(address).await?;
+        let connector = TlsConnector::from(Arc::clone(&self.configurations().peer_client));
+        let connector = connector.with_alpn(vec![purpose.protocol().to_vec()]);
+        let connected = connector.connect(server_name(name), stream).await;
+        connected.map_err(explained)
     }
 
     fn configurations(&self) -> Arc<Configurations> {
@@ -279,8 +302,8 @@ pub struct NodeDial {
     tls: NodeTls,
     node: NodeId,
     purpose: Purpose,
-    /// Position of the address to begin with.
-    next: Arc<AtomicUsize>,
+    /// The addresses whose last dial has not succeeded, the oldest dial first.
+    failed: Arc<Mutex<Vec<String>>>,
 }
 
 impl NodeDial {
@@ -293,32 +316,28 @@ impl NodeDial {
         }
     }
 
-    async fn dial_at(&self, address: &str) -> io::Result<client::TlsStream<Box<dyn Stream>>> {
-        let stream = runtime::connect(address).await?;
-        let configuration = Arc::clone(&self.tls.configurations().peer_client);
-        let name = node_dns(self.tls.view.get().cluster, self.node);
-        let connector = TlsConnector::from(configuration);
-        let connector = connector.with_alpn(vec![self.purpose.protocol().to_vec()]);
-        let connected = connector.connect(server_name(&name), stream).await;
-        connected.map_err(explained)
-    }
-
     /// Tries the node's addresses in turn. A silent address can use up the caller's time, so the
-    /// next dial begins with the address after it.
+    /// next dial tries that address last.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let addresses = self.tls.view.addresses_of(self.node);
+        let name = node_dns(self.tls.view.get().cluster, self.node);
+        let mut addresses = self.tls.view.addresses_of(self.node);
+        {
+            let mut failed = self.failed.lock();
+            failed.retain(|address| addresses.contains(address));
+            addresses.sort_by_key(|address| failed.iter().position(|it| it == address));
+        }
         let mut error = io::Error::new(
             io::ErrorKind::AddrNotAvailable,
             format!("no address of node {} is known", self.node),
         );
-        let first = self.next.load(Ordering::Relaxed);
-        for step in 0..addresses.len() {
-            let position = (first + step) % addresses.len();
-            self.next.store(position + 1, Ordering::Relaxed);
-            match self.dial_at(&addresses[position]).await {
+        for address in addresses {
+            let forget = || self.failed.lock().retain(|it| *it != address);
+            forget();
+            self.failed.lock().push(address.clone());
+            match self.tls.dial_at(&address, &name, self.purpose).await {
                 Ok(stream) => {
-                    self.next.store(position, Ordering::Relaxed);
-                    self.tls.view.note_reached(self.node, &addresses[position]);
+                    forget();
+                    self.tls.view.note_reached(self.node, &address);
                     return Ok(buffered(stream));
                 }
                 Err(failed) => error = failed,

@@ -15,6 +15,9 @@ use super::key::PublicKey;
 use crate::ids::{ClusterId, Epoch, LogIndex, NodeId};
 use crate::membership::address::DOMAIN;
 
+/// The name that a member dials to learn who is at an address. No certificate has it.
+pub(super) const ANY_MEMBER: &str = "any.quorate.internal";
+
 /// The content of a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIdentity {

@@ -18,7 +18,7 @@ use rustls::{
 };
 
 use super::key::KeyHash;
-use super::name::{PeerIdentity, is_node_dns, parse, public_key};
+use super::name::{self, ANY_MEMBER, PeerIdentity, is_node_dns, node_dns, parse, public_key};
 use super::peer::{Standing, judge};
 use super::signature_cache::ed25519_once;
 use crate::membership::{MemberView, SharedView};
@@ -189,7 +189,7 @@ impl ServerCertVerifier for PeerVerifier {
     /// `server_name` is the name of the dialed node, so that another member at a reused address is
     /// rejected.
     ///
-    /// The URI says who the owner is, and has to match too.
+    /// The URI says who the owner is, and has to match too. [`ANY_MEMBER`] stands for that owner.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -205,10 +205,15 @@ impl ServerCertVerifier for PeerVerifier {
         )
         .build()
         .map_err(other)?;
+        let mut server_name = server_name.clone();
+        if server_name.to_str() == ANY_MEMBER {
+            let owner = PeerIdentity::from_certificate(end_entity).map_err(other)?;
+            server_name = name::server_name(&node_dns(owner.cluster, owner.node));
+        }
         let (verified, identity) = verify_node(&view, end_entity, now, |at| {
-            verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at)
+            verifier.verify_server_cert(end_entity, intermediates, &server_name, ocsp_response, at)
         })?;
-        if is_node_dns(server_name, identity.cluster, identity.node) {
+        if is_node_dns(&server_name, identity.cluster, identity.node) {
             Ok(verified)
         } else {
             Err(Error::InvalidCertificate(CertificateError::NotValidForName))

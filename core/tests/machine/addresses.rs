@@ -130,4 +130,9 @@ pub(crate) async fn nodes_without_flags_open_their_port_when_asked_and_follow_a_
     let _nodes = [a.start(&["start"]), b.start(&["start"])];
     let moved = json!(["10.9.0.1:2380", "10.9.0.3:2380"]);
     eventually("both respond again", async || a.responding() == moved).await;
+
+    a.shell("ip address flush dev eth0; ip address add 10.9.0.4/24 dev eth0");
+    let moved = json!(["10.9.0.3:2380", "10.9.0.4:2380"]);
+    eventually("a running node follows", async || b.responding() == moved).await;
+    assert_eq!(a.open_ports(), 1);
 }

@@ -48,6 +48,11 @@ pub(crate) async fn run(
             let is_unreached =
                 ReceivedStatus::parse(&response.json).is_lost(me) && !has_own_problem(&node);
             unreached = count_unreached(&node, unreached, is_unreached);
+            if is_unreached {
+                // The machine may still have its address, on a network that it has left.
+                node.peer_port.follow(&node.members.view(), me).await;
+                node.leader.search().await;
+            }
             // The leader asks its lost members whether one of them was recovered alone.
             let names = status.lost();
             let mut lost = MemberView::clone(&node.members.view());

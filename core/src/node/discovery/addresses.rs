@@ -1,8 +1,16 @@
-//! The addresses that a probe and its response carry, and which of them are believed.
+//! How a node learns addresses that the member table lacks: from probes and their responses, and by
+//! asking who is at the known addresses.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
 
 use crate::ids::NodeId;
 use crate::membership::SharedView;
 use crate::proto::join::NodeAddresses;
+use crate::raft::rpc::peers::Peers;
+use crate::raft::timing::config::LONGEST_ROUND_TRIP;
+use crate::runtime;
 
 /// The most nodes whose addresses are read from one message: more than a cluster has voters and
 /// standbys.
@@ -20,6 +28,25 @@ pub(super) fn known(shared: &SharedView, own: &NodeAddresses) -> Vec<NodeAddress
         }
     });
     std::iter::once(own.clone()).chain(others).collect()
+}
+
+/// Learns which member is at each known address, because machines may have traded them. The `own`
+/// addresses are left out. Returns the members that were found.
+pub(super) async fn survey(peers: &Peers, own: &[String]) -> Vec<NodeId> {
+    let (shared, view) = (peers.shared_view(), peers.view());
+    let all = view
+        .members
+        .keys()
+        .flat_map(|node| shared.addresses_of(*node));
+    let all: BTreeSet<String> = all.filter(|address| !own.contains(address)).collect();
+    let asked = all.into_iter().map(|address| async move {
+        let node = runtime::timeout(LONGEST_ROUND_TRIP, peers.tls().identify(&address))
+            .await
+            .ok()??;
+        shared.note_reached(node, &address);
+        Some(node)
+    });
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Keeps the addresses that `from` has told the node `me` and that the member table lacks. A spare

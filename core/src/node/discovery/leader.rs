@@ -23,6 +23,9 @@ use crate::transport::Channel;
 /// probes in this interval.
 const STALL: Duration = Duration::from_millis(500);
 
+/// The shortest time between two surveys, for each member. A survey costs each member a handshake.
+const SURVEY_PAUSE: Duration = Duration::from_millis(250);
+
 /// Where a leader's decision is made.
 pub(crate) enum Decider {
     /// On this node, which leads.
@@ -37,6 +40,8 @@ pub(crate) struct Leader {
     record: Arc<RecordFile>,
     peer_port: Arc<PeerPort>,
     table: Mutex<LeaderTable>,
+    /// When the last survey began.
+    surveyed: Mutex<Option<Instant>>,
     /// When the last round of probes for a stall ended. Held during a round, so callers share it.
     stall_probed: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -53,6 +58,7 @@ impl Leader {
             replica,
             record,
             table: Mutex::default(),
+            surveyed: Mutex::default(),
             stall_probed: tokio::sync::Mutex::default(),
         }
     }
@@ -134,13 +140,33 @@ impl Leader {
     }
 
     /// Probes every member that holds data. Each learns where this node is, and tells where the
-    /// other members are and who leads.
+    /// other members are and who leads. Silent members are looked for at all known addresses.
     pub(crate) async fn search(&self) {
         let holders = self.replica.peers().view().holders(self.me());
         let timeout = self.replica.timing().request_timeout();
-        let claims = self.probe(holders, timeout).await;
+        let mut claims = self.probe(holders.clone(), timeout).await;
         let view = self.replica.peers().view();
         self.table.lock().record(self.me(), &view, &claims);
+        let mut silent = holders;
+        silent.retain(|node| claims.iter().all(|claim| claim.from != *node));
+        let has_leader = claims.iter().any(|claim| claim.leader == claim.from);
+        if silent.is_empty() || has_leader || !self.may_survey(view.members.len()) {
+            return;
+        }
+        let found = addresses::survey(self.replica.peers(), &self.peer_port.addresses()).await;
+        silent.retain(|node| found.contains(node));
+        claims.extend(self.probe(silent, timeout).await);
+        self.table.lock().record(self.me(), &view, &claims);
+    }
+
+    /// Counts a survey among so many `members`, unless the last one was a moment ago.
+    fn may_survey(&self, members: usize) -> bool {
+        let (mut surveyed, now) = (self.surveyed.lock(), runtime::now());
+        let is_due = surveyed.is_none_or(|at| now - at >= SURVEY_PAUSE * members as u32);
+        if is_due {
+            *surveyed = Some(now);
+        }
+        is_due
     }
 
     /// Sends one round of probes, and learns the addresses in the responses.
