@@ -67,6 +67,8 @@ pub struct Options {
     pub sql: bool,
     /// How the ports for clients are protected.
     pub tls: Tls,
+    /// Whether the nodes find their peer addresses themselves, among those that may change.
+    pub dhcp: bool,
 }
 
 /// The protection of the ports for clients.
@@ -107,6 +109,7 @@ impl Options {
             ages: false,
             sql: false,
             tls: Tls::Off,
+            dhcp: false,
         }
     }
 
@@ -144,6 +147,13 @@ impl Options {
         let of_operators = [Kind::Restart, Kind::Lead];
         options.draw_faults(&of_operators, 0.4, seed);
         options.draw_faults(&[Kind::Move], 0.2, seed);
+        if options.faults.iter().all(|(kind, _)| *kind != Kind::Move) {
+            options.draw_faults(&Kind::OF_DHCP, 0.2, seed);
+        }
+        options.dhcp = options
+            .faults
+            .iter()
+            .any(|(kind, _)| Kind::OF_DHCP.contains(kind));
         options.draw_faults(&[Kind::RotateCa], 0.25, seed);
         // An overload costs seconds of CPU time.
         options.draw_faults(&[Kind::Overload], 0.02, seed);
@@ -346,6 +356,9 @@ impl fmt::Display for Options {
         }
         if self.kubernetes {
             f.write_str("kubernetes=on ")?;
+        }
+        if self.dhcp {
+            f.write_str("dhcp=on ")?;
         }
         if self.ages {
             f.write_str("ages=on ")?;

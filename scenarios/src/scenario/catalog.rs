@@ -42,6 +42,8 @@ const FILES: &[(&str, &str)] = files![
     "kubernetes",
     "supervisors",
     "addresses",
+    "power-cut",
+    "minority",
     "restarts",
     "leaders",
     "damage",

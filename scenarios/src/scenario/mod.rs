@@ -64,9 +64,8 @@ const TOPOLOGIES: [(u16, usize); 9] = [
     (5, 0),
 ];
 
-/// A run with TLS draws none of these. A node renews its certificates by a wrong clock, and the
-/// clients do not follow a rotation.
-const WITHOUT_TLS: [Kind; 3] = [Kind::WallBump, Kind::WallStrobe, Kind::RotateCa];
+/// A run with TLS draws none of these, because its clients do not follow a rotation.
+const WITHOUT_TLS: [Kind; 1] = [Kind::RotateCa];
 
 /// A cluster with its clients, faults and expectation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,6 +263,13 @@ impl Scenario {
             cluster.kubernetes || goes_on && faults.swarm && one_in(10, "kubernetes");
         options.ages = goes_on && one_in(if options.kubernetes { 2 } else { 6 }, "ages");
         options.sql = self.sql.is_drawn(seed);
+        let listed = self
+            .listed
+            .iter()
+            .flat_map(Listed::sequence)
+            .map(|it| it.kind);
+        let mut kinds = listed.chain(options.faults.iter().map(|it| it.0));
+        options.dhcp = kinds.any(|kind| Kind::OF_DHCP.contains(&kind));
         options.domains = cluster.domains.unwrap_or(options.domains);
         options.drift_per_million = faults.drift.unwrap_or(options.drift_per_million);
         let stated = self.listed.iter().flat_map(Listed::sequence);

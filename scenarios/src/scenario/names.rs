@@ -17,7 +17,7 @@ pub const OTHER_COUNTS: &str = "branched calls-held cut-bridge cut-groups cut-on
     disk-power-cut disk-sector-torn disk-slow disk-stalled disk-unsynced-lost disk-wiped fuse-lit \
     knock-refused liar-comes lie-heard machine-slow member-replaced overload-refused page-refused \
     power-lost recovered restored role-changed stolen-key-tried stranger-comes triggered \
-    returned-quietly void-certificate-refused \
+    minority-asked returned-quietly void-certificate-refused \
     void-line-refused wipe aged-running aged-sql aged-switched-off histories sql-long sql-script \
     sql-script-rows sql-partly-committed \
     sql-already-committed sql-audit sql-create sql-drop sql-given-up sql-no-response sql-not-sent \

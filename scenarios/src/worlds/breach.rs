@@ -40,8 +40,18 @@ pub fn breaches<E: Engine>(cluster: &mut Cluster<'_, E>) -> Vec<Report> {
     }
     if let Some((host, since, at)) = cluster.named_lost_leader() {
         let since = since.as_secs_f64();
-        let reason = format!("{host} names a leader, although it is cut off since {since:.3} s");
+        let reason =
+            format!("{host} names a leader, although it is in a minority since {since:.3} s");
         found.push(Report::fail(reason).at(at).on(host));
+    }
+    if let Some((host, at)) = cluster.signed_in_past() {
+        found.push(
+            Report::fail(format!(
+                "{host} has a certificate that a clock in the past has signed"
+            ))
+            .at(at)
+            .on(host),
+        );
     }
     let crowded = cluster.crowded().into_iter();
     found.extend(crowded.map(|text| naming_a_node(text).at(now)));

@@ -69,5 +69,6 @@ pub mod trace;
 pub mod world;
 
 pub use quorate_runtime as runtime;
+pub use simulated_runtime::dhcp_address;
 // The traits that read and write a `runtime::Stream`.
 pub use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,6 +4,7 @@
 use std::any::Any;
 use std::io;
 use std::marker::PhantomData;
+use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -20,7 +21,7 @@ use crate::buggify::PointEffect;
 use crate::clock::MachineClock;
 use crate::engine::Engine;
 use crate::host::HostId;
-use crate::net::Network;
+use crate::net::{Dhcp, Network};
 use crate::process::{
     EngineTime, Process, ProcessTask, TaskControl, current, shown_by, with_current,
 };
@@ -43,6 +44,19 @@ impl<E: Engine> SimulatedRuntime<E> {
 /// The current process.
 fn here() -> Arc<Process> {
     current().expect("a task of a simulated program is started by runtime::spawn")
+}
+
+/// The address that [`Dhcp`] has given to `host`, or else to the caller's machine.
+///
+/// # Panics
+/// Outside of a simulated program.
+#[must_use]
+pub fn dhcp_address(host: Option<HostId>) -> Ipv4Addr {
+    let machine = &here().machine;
+    machine
+        .network()
+        .dhcp()
+        .address(host.unwrap_or(machine.id()))
 }
 
 impl<E: Engine> Runtime for SimulatedRuntime<E> {
@@ -92,7 +106,11 @@ impl<E: Engine> Runtime for SimulatedRuntime<E> {
     fn listen<'a>(&self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let machine = Arc::clone(&here().machine);
-            let (_, port) = split(address)?;
+            let port = match Dhcp::parse(address).map(|it| machine.network().dhcp().resolve(it)) {
+                Some(Some((host, port))) if host == machine.id() => port,
+                Some(_) => return Err(io::ErrorKind::AddrNotAvailable.into()),
+                None => split(address)?.1,
+            };
             let port = if port == 0 {
                 machine.network().free_port(machine.id())
             } else {
@@ -111,7 +129,12 @@ impl<E: Engine> Runtime for SimulatedRuntime<E> {
     fn connect<'a>(&self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let machine = Arc::clone(&here().machine);
-            let (to, port) = split(address)?;
+            let (to, port) =
+                match Dhcp::parse(address).map(|it| machine.network().dhcp().resolve(it)) {
+                    Some(Some((host, port))) => (Some(host), port),
+                    Some(None) => std::future::pending().await,
+                    None => split(address)?,
+                };
             let from = machine.id();
             let stream = machine
                 .network()

@@ -14,11 +14,12 @@ use serde_json::{Value, json};
 
 use super::requests::TIMEOUT;
 use super::{Cluster, SqlPort};
+use crate::clock::MachineClock;
 use crate::engine::Engine;
 use crate::host::HostId;
 use crate::liveness::NotYet;
 use crate::trace::Place;
-use crate::world::World as _;
+use crate::world::{SimulatedTime as _, World as _};
 
 const DAY_HOURS: i64 = 24;
 
@@ -81,6 +82,31 @@ impl<E: Engine> Cluster<'_, E> {
                 .clock()
                 .bump_wall(hours * 3_600_000);
         }
+    }
+
+    /// The first node that had a certificate from long before the run, and when. Nodes are checked
+    /// only while [progress is demanded](Self::demand_progress).
+    #[must_use]
+    pub fn signed_in_past(&self) -> Option<(HostId, Duration)> {
+        self.signed_in_past
+    }
+
+    /// Notes such a node. One that has lost its certificate cannot know that its clock is wrong.
+    pub(super) fn check_signing_times(&mut self) {
+        let earliest = MachineClock::new().wall(Duration::ZERO) - Duration::from_hours(24);
+        let is_early = |host: &HostId| {
+            self.replica(*host)
+                .is_some_and(|it| it.peers().tls().validity().not_before < earliest)
+        };
+        let found = self
+            .nodes
+            .iter()
+            .copied()
+            .find(is_early)
+            .filter(|_| self.damaged.is_empty());
+        self.signed_in_past = self
+            .signed_in_past
+            .or(found.map(|host| (host, self.world.now())));
     }
 
     /// Checks that no node of a cluster that ages has missed a renewal.

@@ -241,7 +241,10 @@ impl Machine {
         let mut fakes = self.fakes.lock();
         let is_asked = |(host, program): &(HostId, Program)| match request.authority {
             Some(_) => {
-                *program == Program::ApiServer && host.ip() == request.address.ip().to_string()
+                let ip = *request.address.ip();
+                *program == Program::ApiServer
+                    && (host.ip() == ip.to_string()
+                        || quorate_simulator::dhcp_address(Some(*host)) == ip)
             }
             None => *host == self.host && *program == Program::Kubelet,
         };

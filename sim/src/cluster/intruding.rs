@@ -98,6 +98,7 @@ impl<E: Engine> Cluster<'_, E> {
     /// The settings with which the intruders' machine asks to join.
     pub(super) fn intruder_config(&self) -> NodeConfig {
         let settings = Settings {
+            dhcp: false,
             timing: self.timing,
             standbys: self.options.standbys,
             failure_domain: String::new(),

@@ -1,4 +1,4 @@
-//! A node that is cut off from all others has to stop naming a leader to its clients.
+//! Every voter, standby and spare of a minority has to stop naming a leader to its clients.
 //!
 //! A history shows that only late, because clients know neither the cuts nor a node's timeouts.
 
@@ -6,15 +6,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::proto::etcdserverpb::StatusRequest;
+use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate::raft::timing::config::Timing;
+
 use super::Cluster;
+use super::requests::TIMEOUT;
 use crate::engine::Engine;
 use crate::faults::{Fault, LinkFault};
 use crate::host::HostId;
-use crate::progress::Conditions;
-use crate::world::{Pending, SimulatedTime as _};
+use crate::progress::{Conditions, Hosts};
+use crate::trace::Place;
+use crate::world::{Pending, SimulatedTime as _, World as _};
 
-/// After so many of its longest election timeouts a node names no leader. The node waits for five.
-const TIMEOUTS: u32 = 9;
+/// After so many heartbeat intervals a node names no leader: two seconds on a local network.
+const HEARTBEATS: u32 = 40;
+/// The same in a run whose fault points delay tasks.
+const HEARTBEATS_WITH_POINTS: u32 = 54;
 /// For how long after a fault the messages that it has delayed may still arrive.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
@@ -27,13 +35,13 @@ pub(super) struct Isolation {
     violation: Option<(HostId, Duration, Duration)>,
 }
 
-/// A node that receives nothing.
+/// A node that hears no quorum, not even through others.
 struct Alone {
     since: Duration,
     /// The end of the cut. Messages pass between two cuts.
     until: Duration,
-    /// The longest election timeout that the node has had meanwhile.
-    timeout: Duration,
+    /// The longest heartbeat interval in its minority meanwhile.
+    heartbeat: Duration,
     /// When the node was last asked whether it names a leader.
     asked: Option<(Duration, Pending<bool>)>,
 }
@@ -59,25 +67,32 @@ impl<E: Engine> Cluster<'_, E> {
     /// Takes the responses of the nodes that are still cut off, and asks those whose time is over.
     pub(super) fn check_isolation(&mut self, conditions: &Conditions) {
         let (now, mut before) = (self.world.now(), std::mem::take(&mut self.isolation.alone));
-        // A single voter is its own quorum.
-        let needs_others = conditions.voters.iter().all(|voters| voters.count > 1);
-        if now < self.isolation.excused_until || !needs_others {
+        if now < self.isolation.excused_until {
             return;
         }
+        let heartbeats = if self.options.buggify {
+            HEARTBEATS_WITH_POINTS
+        } else {
+            HEARTBEATS
+        };
         for &host in &conditions.able {
-            let node = self.inner(host).filter(|node| node.holds_log());
-            let Some((node, until)) = node.zip(self.cut_off_until(host)) else {
+            let Some((node, (minority, until))) =
+                self.inner(host).zip(self.minority_of(host, conditions))
+            else {
                 continue;
             };
             let known = before.remove(&host).filter(|alone| alone.until == until);
             let mut alone = known.unwrap_or(Alone {
                 since: now,
                 until,
-                timeout: Duration::ZERO,
+                heartbeat: Duration::ZERO,
                 asked: None,
             });
-            alone.timeout = alone.timeout.max(node.replica().timing().election().1);
-            let is_due = now - alone.since >= alone.timeout * TIMEOUTS;
+            let timings = minority.iter().filter_map(|it| self.timing_of(it.number()));
+            alone.heartbeat = timings
+                .map(Timing::heartbeat)
+                .fold(alone.heartbeat, Duration::max);
+            let is_due = now - alone.since >= alone.heartbeat * heartbeats;
             if let Some((at, result)) = alone.asked.take()
                 && is_due
                 && result.take() == Some(true)
@@ -87,8 +102,19 @@ impl<E: Engine> Cluster<'_, E> {
                     .get_or_insert((host, alone.since, at));
             }
             if is_due {
-                let node = Arc::downgrade(&node);
+                let channel = self.dialer.client(host, TIMEOUT);
+                let (is_spare, node) = (!node.holds_log(), Arc::downgrade(&node));
+                if minority.len() > 1 {
+                    self.world
+                        .count(Place::Host(host), "minority-asked", String::new());
+                }
                 let names_leader = async move {
+                    if is_spare {
+                        let status = MaintenanceClient::new(channel)
+                            .status(StatusRequest {})
+                            .await;
+                        return status.is_ok_and(|it| it.get_ref().leader != 0);
+                    }
                     node.upgrade()
                         .is_some_and(|node| node.replica().leadership().for_clients().is_some())
                 };
@@ -98,14 +124,29 @@ impl<E: Engine> Cluster<'_, E> {
         }
     }
 
-    /// The end of a present fault that cuts all links to a node.
-    fn cut_off_until(&self, host: HostId) -> Option<Duration> {
-        let now = self.world.now();
-        let mut outages = self.outages.iter();
-        let found = outages.find(|(until, outage)| {
-            let is_cut = |other: &HostId| *other == host || outage.links.contains(&(*other, host));
-            now < *until && outage.cuts && self.nodes.iter().all(is_cut)
-        });
-        found.map(|(until, _)| *until)
+    /// The machines whose messages reach `host`, also through others, if one present fault makes
+    /// them a minority. Returns the end of that fault too.
+    fn minority_of(&self, host: HostId, conditions: &Conditions) -> Option<(Hosts, Duration)> {
+        let mut cuts = self
+            .outages
+            .iter()
+            .filter(|(until, outage)| self.world.now() < *until && outage.cuts);
+        cuts.find_map(|(until, outage)| {
+            let mut heard = Hosts::from([host]);
+            while let Some(next) = self.nodes.iter().find(|from| {
+                !heard.contains(from)
+                    && heard
+                        .iter()
+                        .any(|to| !outage.links.contains(&(**from, *to)))
+            }) {
+                heard.insert(*next);
+            }
+            let has_quorum = conditions
+                .voters
+                .iter()
+                .any(|set| set.have_majority_in(&heard));
+            // A process that was paused reads old messages afterwards.
+            (!has_quorum && heard.is_subset(&conditions.able)).then_some((heard, *until))
+        })
     }
 }

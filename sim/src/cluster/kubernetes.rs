@@ -86,7 +86,8 @@ impl<E: Engine> Cluster<'_, E> {
                 .routes
                 .iter()
                 .map(|(to, via)| (*to, via.to_string()));
-            let table = BTreeSet::from_iter(routes.chain(network.own.map(|own| (own, host.ip()))));
+            let table =
+                BTreeSet::from_iter(routes.chain(network.own.map(|own| (own, self.peer_ip(host)))));
             let is_whole = table.len() == self.nodes.len();
             tables.insert(table);
             if !is_whole || tables.len() > 1 {

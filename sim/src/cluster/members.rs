@@ -76,6 +76,11 @@ impl<E: Engine> Cluster<'_, E> {
             MemberChange::Join => self.join_one(),
             MemberChange::JoinTwice => self.join_two(),
             MemberChange::RotateCa => self.rotate(),
+            MemberChange::Renumber(host) => self.renumber(host),
+            MemberChange::TradeAddresses(order) => self.trade_addresses(order),
+            MemberChange::Move(_) if self.options.dhcp => {
+                Outcome::Skipped("no address is configured")
+            }
             MemberChange::Move(host) => self.move_address(host),
             MemberChange::Clone(host) => self.clone_in_calm(host),
             MemberChange::Leave(host) => self.let_go(host, Goal::Leave),

@@ -5,7 +5,7 @@
 //!
 //! `service` runs a node on a machine. `members` does what an operator does to members. `intruding`
 //! lets liars and strangers in. `requests` asks one node, and `view` looks at all of them.
-//! `isolation` demands that a node which is cut off names no leader.
+//! `isolation` demands that a minority names no leader. `addresses` changes IP addresses.
 //! `handles` has what a test does to a node or a link. `outage` says what a fault takes away, and
 //! `probing` holds the cluster to the rule of progress. `memory` compares what a node holds in
 //! memory with its database. `disaster` destroys a cluster and begins a new history from its data.
@@ -18,6 +18,7 @@
 //! node count as an older one. `sql` has the SQL port and the operator's commands. `dialer`
 //! connects clients, also over TLS. `timeline` notes what has disturbed the cluster.
 
+mod addresses;
 mod ageing;
 mod clones;
 mod dialer;
@@ -110,6 +111,8 @@ pub struct Cluster<'world, E: Engine> {
     outages: Vec<(Duration, Outage)>,
     probing: Option<Probing>,
     isolation: Isolation,
+    /// The first node that had a certificate from the past, and when.
+    signed_in_past: Option<(HostId, Duration)>,
     sql: sql::Duties,
     timeline: Timeline,
     /// How a client without a user connects.
@@ -199,6 +202,7 @@ impl<'world, E: Engine> Cluster<'world, E> {
             outages: Vec::new(),
             probing: None,
             isolation: Isolation::default(),
+            signed_in_past: None,
             sql: sql::Duties::default(),
             timeline: Timeline::default(),
             dialer: Dialer::default(),
@@ -401,6 +405,7 @@ fn plug_service<E: Engine>(
         kubernetes: options.kubernetes,
         sql: options.sql,
         tls: options.tls,
+        dhcp: options.dhcp,
         failure_domain: options.failure_domain(host),
     };
     world.plug(

@@ -36,7 +36,12 @@ impl Outage {
                 Self::of_cut(&Shape::Groups(vec![lost.clone(), others.clone()]), machines)
             }
             Fault::Process(ProcessFault::Pause(host))
-            | Fault::Clock(ClockFault::Bump(host, _) | ClockFault::Strobe(host, _))
+            | Fault::Clock(
+                ClockFault::Bump(host, _)
+                | ClockFault::Strobe(host, _)
+                | ClockFault::BootInPast(host, ..),
+            )
+            | Fault::Member(MemberChange::Renumber(host))
             | Fault::Disk(DiskImpairment::Slow(host, _) | DiskImpairment::Stalled(host)) => {
                 Self::of_host(*host)
             }
@@ -44,8 +49,9 @@ impl Outage {
                 can_forward: true,
                 ..Self::of_host(*host)
             },
-            // All nodes share the limits of the leader.
-            Fault::Intrusion(Intrusion::Overload(_)) => Self {
+            // Under an overload, all nodes share the limits of the leader.
+            Fault::Intrusion(Intrusion::Overload(_))
+            | Fault::Member(MemberChange::TradeAddresses(_)) => Self {
                 hosts: machines.to_vec(),
                 ..Self::default()
             },

@@ -14,10 +14,11 @@ use quorate::runtime;
 use quorate::transport::Channel;
 use tonic::Code;
 
+use super::addresses::NOTICED_WITHIN;
 use super::outage::Outage;
 use super::{Cluster, RETRY};
 use crate::engine::Engine;
-use crate::faults::Fault;
+use crate::faults::{ClockFault, Fault, MemberChange};
 use crate::host::HostId;
 use crate::options::Tls;
 use crate::progress::{Conditions, Hosts, Progress, Stall, Voters};
@@ -151,7 +152,15 @@ impl<E: Engine> Cluster<'_, E> {
             now + lasts
         };
         self.outages.retain(|(until, _)| now <= *until);
-        self.outages.push((until, outage));
+        let able_from = match fault {
+            Fault::Member(MemberChange::Renumber(_) | MemberChange::TradeAddresses(_)) => {
+                now + NOTICED_WITHIN
+            }
+            // Only TLS needs the time.
+            Fault::Clock(ClockFault::BootInPast(..)) if self.options.tls == Tls::Off => now,
+            _ => until,
+        };
+        self.outages.push((able_from, outage));
         self.timeline.note(fault, &self.world.hosts(), now, until);
         self.isolation.note(fault, now + lasts);
         // The fault may be over before the next regular look.
@@ -180,6 +189,7 @@ impl<E: Engine> Cluster<'_, E> {
         conditions.forwarding.retain(stayed_up);
         probing.starts = starts;
         self.check_isolation(&conditions);
+        self.check_signing_times();
         match probing.progress.step(now, &conditions) {
             Ok(due) => {
                 let bound = probing.progress.bound();

@@ -21,6 +21,7 @@ use quorate::raft::timing::config::Timing;
 use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::Beginning;
 use quorate::tls::client_port::{Callers, ClientTls};
+use quorate_simulator::dhcp_address;
 use tokio::sync::Notify;
 
 use super::disaster::Rescue;
@@ -83,6 +84,9 @@ impl Operator {
     /// Writes the present addresses into a node's configuration. A node that moves alone finds the
     /// others. If several have moved, the operator has to say where they are.
     fn address(&self, host: HostId, config: &mut NodeConfig) {
+        if config.find_address.is_some() {
+            return;
+        }
         config.listen_peer = self.peer_address(host);
         config.advertise_peer = vec![self.peer_address(host)];
         let others = self.moves.keys().filter(|other| **other != host);
@@ -110,6 +114,7 @@ pub(super) struct Settings {
     pub(super) kubernetes: bool,
     pub(super) sql: bool,
     pub(super) tls: Tls,
+    pub(super) dhcp: bool,
     pub(super) failure_domain: String,
 }
 
@@ -267,8 +272,11 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         listen_metrics: Vec::new(),
         sql: super::sql::config(host, settings),
         listen_peer: peer_address.clone(),
-        advertise_peer: vec![peer_address],
-        find_address: None,
+        advertise_peer: vec![match settings.dhcp {
+            true => format!("{}:{PEER_PORT}", dhcp_address(None)),
+            false => peer_address,
+        }],
+        find_address: settings.dhcp.then_some(|_| Some(dhcp_address(None).into())),
         find_members: vec![],
         advertise_client: vec![format!("{scheme}://{}:{CLIENT_PORT}", host.ip())],
         failure_domain: settings.failure_domain.clone(),

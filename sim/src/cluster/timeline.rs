@@ -160,6 +160,9 @@ fn tail(fault: &Fault) -> Duration {
             }
         }
         Fault::Slow(slow) => drained(slow.bytes_per_second),
+        Fault::Member(MemberChange::Renumber(_) | MemberChange::TradeAddresses(_)) => {
+            super::addresses::NOTICED_WITHIN
+        }
         // The node drains its requests, and its service pauses.
         Fault::Member(MemberChange::Restart(_) | MemberChange::Move(_)) => Duration::from_secs(2),
         _ => Duration::ZERO,

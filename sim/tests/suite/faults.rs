@@ -138,7 +138,10 @@ fn follower_whose_commit_failed_receives_the_snapshot_later<E: Engine>() {
 fn kinds() -> impl Iterator<Item = Kind> {
     let (operators, damage) = (Kind::OF_OPERATORS, [Kind::Wipe, Kind::StaleImage]);
     let survivable = Kind::SURVIVABLE.into_iter().chain(Kind::RARE);
-    survivable.chain(operators).chain(damage)
+    survivable
+        .chain(operators)
+        .chain(Kind::OF_DHCP)
+        .chain(damage)
 }
 
 /// A swarm may draw any of these kinds. This test runs each alone.
@@ -153,6 +156,7 @@ fn every_kind_of_fault_strikes_and_is_survived<E: Engine>() {
         let options = Options {
             reserve: 2,
             domains: 3,
+            dhcp: Kind::OF_DHCP.contains(&kind),
             faults: [(kind, 2)].into_iter().chain(beside).collect(),
             fault_every: every,
             fault_lasts: secs(1),

@@ -32,6 +32,8 @@ use super::secs;
 over_both_engines![
     calls_that_require_a_leader_end_within_two_seconds_and_all_answers_agree,
     failover_ends_no_call_and_refuses_none,
+    every_role_in_a_minority_ends_its_calls_within_two_seconds,
+    survivor_of_two_ends_its_renewals_unless_it_is_the_voter,
 ];
 
 const LEASE: i64 = 7;
@@ -223,6 +225,52 @@ fn failover_ends_no_call_and_refuses_none<E: Engine>() {
             assert!(cluster.leader().is_some_and(|next| next != leader));
             let ended: Vec<_> = watches.iter().filter_map(Pending::take).collect();
             assert!(ended.is_empty(), "{seed}: {ended:?}");
+        });
+    }
+}
+
+/// Two of five voters, the standby and the spare are cut off, with the leader and without it.
+fn every_role_in_a_minority_ends_its_calls_within_two_seconds<E: Engine>() {
+    for ranks in [[0, 1, 5, 6], [1, 2, 5, 6]] {
+        let options = Options {
+            standbys: 1,
+            ..Options::none(7)
+        };
+        in_cluster::<E, _>(Seed::new(1), options, Keep::Last(60), |cluster| {
+            cluster.advance(secs(15));
+            assert_eq!(cluster.status().iter().filter(|it| it.keeps_log).count(), 6);
+            let mut nodes = [1, 2, 3, 4, 5, 6, 7];
+            nodes.sort_by_key(|node| (cluster.leader() != Some(*node), !cluster.votes(*node)));
+            let apart = ranks.map(|rank| nodes[rank]);
+            let watches = apart.map(|node| start(cluster, node, Call::Watch));
+            cluster.advance(secs(1));
+            assert!(watches.iter().all(|watch| watch.take().is_none()));
+            let _ = cluster.partition(&apart).rules();
+            cluster.advance(secs(2));
+            for (node, watch) in apart.into_iter().zip(watches) {
+                assert!(matches!(watch.take(), Some(Err(_))), "{ranks:?}: n{node}");
+            }
+            for node in apart {
+                assert_eq!(answers(cluster, node), [false; 4], "{ranks:?}: n{node}");
+            }
+        });
+    }
+}
+
+/// Of two members only one votes. Unlike in etcd, that one has a quorum without the other.
+fn survivor_of_two_ends_its_renewals_unless_it_is_the_voter<E: Engine>() {
+    for (survivor, dead) in [(1, 2), (2, 1)] {
+        in_cluster::<E, _>(Seed::new(1), Options::none(2), Keep::Last(60), |cluster| {
+            cluster.advance(secs(3));
+            let renewals = start(cluster, survivor, Call::Renewal);
+            cluster.advance(secs(1));
+            let _ = cluster.node(dead).kill();
+            cluster.advance(secs(2));
+            let end = renewals
+                .take()
+                .map(|end| end.expect_err("it has no other end").message().to_owned());
+            assert_eq!(end.as_deref(), (survivor == 2).then_some(NO_LEADER));
+            assert_eq!(cluster.put(survivor, "key", "value").is_ok(), survivor == 1);
         });
     }
 }

@@ -6,6 +6,7 @@
 //! repeats runs. `storage` tests the log and the state without a cluster.
 //! `kubernetes` tests the supervisor of Kubernetes.
 //! `integrity` damages files in ways that no client notices.
+//! `power_cut` boots machines with wrong clocks and other addresses.
 //! `upgrade` restarts the nodes in turn, with mixed feature levels.
 
 use std::time::Duration;
@@ -40,6 +41,7 @@ mod kubernetes;
 mod leaderless;
 mod leases;
 mod members;
+mod power_cut;
 mod storage;
 mod timing;
 mod upgrade;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::clock::{ClockImpairment, Strobe};
+use crate::disk::CrashMode;
 use crate::host::HostId;
 use crate::trace::Place;
 use crate::world::{Later, Outcome, World};
@@ -18,6 +19,8 @@ pub enum ClockFault {
     Bump(HostId, i64),
     /// Wall time is set forth and back.
     Strobe(HostId, Strobe),
+    /// The machine loses its power, and boots at once with this error of wall time.
+    BootInPast(HostId, i64, CrashMode),
 }
 
 impl ClockFault {
@@ -29,6 +32,13 @@ impl ClockFault {
             Self::Jump(host, by) => (host, "clock-jump", ClockImpairment::Jump(by)),
             Self::Bump(host, millis) => (host, "clock-bump", ClockImpairment::Bump(millis)),
             Self::Strobe(host, strobe) => (host, "clock-strobe", ClockImpairment::Strobe(strobe)),
+            Self::BootInPast(host, millis, mode) => match world.crash(host, mode) {
+                Outcome::Installed => {
+                    world.later(Duration::ZERO, Later::Start(host));
+                    (host, "booted-in-past", ClockImpairment::Bump(millis))
+                }
+                outcome => return outcome,
+            },
         };
         let (outcome, begun) = world.begin_clock_impairment(host, impairment);
         if let Some(begun) = begun {

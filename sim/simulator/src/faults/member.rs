@@ -21,6 +21,10 @@ pub enum MemberChange {
     Lead(HostId),
     /// A member is stopped in order and started again at another address.
     Move(HostId),
+    /// The machine of a running member gets a new IP address.
+    Renumber(HostId),
+    /// The members' machines trade their IP addresses, in an order that follows from the number.
+    TradeAddresses(u32),
     /// A copy of a member's disk is started on another machine.
     Clone(HostId),
     /// Two machines join at once, with one token that admits only one of them.

@@ -129,6 +129,12 @@ pub enum Kind {
     Move,
     /// A copy of a running node's disk is started on another machine.
     Clone,
+    /// A running machine gets a new IP address.
+    Renumber,
+    /// The running machines trade their IP addresses.
+    TradeAddresses,
+    /// A machine loses its power, and boots at once with a clock in the past.
+    BootInPast,
     /// Two machines join with one token that admits only one.
     JoinTwice,
     /// Clients send more than a node can take.
@@ -173,11 +179,12 @@ impl Kind {
 
     /// Kinds that a cluster has to survive as well, and that a swarm draws less often. Each has a
     /// stream of its own, so that a new one changes nothing where it is not drawn.
-    pub const RARE: [Self; 4] = [
+    pub const RARE: [Self; 5] = [
         Self::DomainLoss,
         Self::SlowMachine,
         Self::Stranger,
         Self::Liar,
+        Self::BootInPast,
     ];
 
     /// The kinds that are done by an operator.
@@ -192,6 +199,9 @@ impl Kind {
         Self::RotateCa,
     ];
 
+    /// The kinds that change the addresses of [`Dhcp`](crate::net::Dhcp).
+    pub const OF_DHCP: [Self; 2] = [Self::Renumber, Self::TradeAddresses];
+
     /// The kinds that destroy synced data. A cluster survives them on a minority of its voters.
     pub const DAMAGING: [Self; 5] = [
         Self::Wipe,
@@ -204,7 +214,7 @@ impl Kind {
     /// All kinds.
     pub fn all() -> impl Iterator<Item = Self> {
         let survivable = Self::SURVIVABLE.into_iter().chain(Self::RARE);
-        let harmless = survivable.chain(Self::OF_OPERATORS);
+        let harmless = survivable.chain(Self::OF_OPERATORS).chain(Self::OF_DHCP);
         harmless
             .chain(Self::DAMAGING)
             .chain([Self::Overload, Self::Clone, Self::IgnoredSyncs])
@@ -271,6 +281,9 @@ impl Kind {
             Self::Liar => ("liar", &["lied"]),
             Self::Move => ("move", &["address-changed"]),
             Self::Clone => ("clone", &["cloned"]),
+            Self::Renumber => ("renumber", &["renumbered"]),
+            Self::TradeAddresses => ("trade-addresses", &["addresses-traded"]),
+            Self::BootInPast => ("boot-in-past", &["booted-in-past"]),
             Self::JoinTwice => ("join-twice", &["second-join-refused"]),
             Self::RotateCa => ("rotate-ca", &["ca-rotated"]),
             Self::Overload => ("overload", &["overloaded"]),

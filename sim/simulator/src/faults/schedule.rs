@@ -73,9 +73,12 @@ impl Targets {
     pub const fn of(kind: Kind) -> Self {
         match kind {
             Kind::Delay | Kind::LongTail | Kind::Loss | Kind::Narrow => Self::Links,
-            Kind::CrashAll | Kind::Join | Kind::JoinTwice | Kind::RotateCa | Kind::Stranger => {
-                Self::None
-            }
+            Kind::TradeAddresses
+            | Kind::CrashAll
+            | Kind::Join
+            | Kind::JoinTwice
+            | Kind::RotateCa
+            | Kind::Stranger => Self::None,
             Kind::Clog | Kind::Forget | Kind::Refuse | Kind::Reset | Kind::HalfOpen => Self::Pair,
             Kind::Partition | Kind::OneWay => Self::Side,
             Kind::Ring | Kind::Bridge => Self::Order,

@@ -239,6 +239,16 @@ impl Variant<'_> {
                 self.node(),
                 self.rng.random_range(-7_200_000..7_200_000),
             )),
+            Kind::Renumber => Fault::Member(MemberChange::Renumber(self.node())),
+            Kind::TradeAddresses => Fault::Member(MemberChange::TradeAddresses(self.number)),
+            Kind::BootInPast => {
+                let days = [90, 3 * 365, 55 * 365][self.number as usize % 3];
+                Fault::Clock(ClockFault::BootInPast(
+                    self.node(),
+                    -days * 86_400_000,
+                    mode,
+                ))
+            }
             Kind::Wipe => Fault::Damage(Damage::Wiped(self.node())),
             Kind::StaleImage => Fault::Damage(Damage::Stale(self.node())),
             Kind::BitRot => Fault::Damage(Damage::Rotten(self.node(), self.rot())),

@@ -7,13 +7,15 @@
 //! streams never go on after a loss, and a crash closes every connection.
 //!
 //! `rule` says as data what happens on which links. `connection` is the state that both ends of a
-//! connection share, with the bytes on their way. `stream` is one end.
+//! connection share, with the bytes on their way. `stream` is one end. `dhcp` has the addresses
+//! that change.
 //!
 //! The promises of TCP are kept. Bytes arrive once and in order, or the stream breaks. A link that
 //! is cut loses nothing: what was sent arrives in a burst when the link is back. TCP hides
 //! duplicated and reordered packets, so these do not exist here.
 
 mod connection;
+mod dhcp;
 mod rule;
 mod stream;
 
@@ -24,9 +26,10 @@ use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 
+pub use self::dhcp::Dhcp;
 pub use self::rule::{Effect, Hosts, Rule, RuleId, Rules, Verdict, bridge, groups, majority_ring};
 pub use self::stream::LinkStream;
 
@@ -48,6 +51,7 @@ pub struct Network {
 type Addresses = ((HostId, u64), (HostId, u16));
 
 struct Inner {
+    dhcp: Dhcp,
     rules: Rules,
     rng: SmallRng,
     connections: BTreeMap<u64, Weak<Connection>>,
@@ -88,6 +92,7 @@ impl Network {
     #[must_use]
     pub fn new(seed: Seed, trace: Trace) -> Self {
         let inner = Inner {
+            dhcp: Dhcp::default(),
             rules: Rules::default(),
             rng: seed.rng(),
             connections: BTreeMap::new(),
@@ -121,6 +126,16 @@ impl Network {
     /// Plugs a machine in. Its disk says whether the machine has power.
     pub fn plug(&self, host: HostId, disk: Disk) {
         self.lock().machines.insert(host, disk);
+    }
+
+    /// The addresses that may change.
+    pub fn dhcp(&self) -> MappedMutexGuard<'_, Dhcp> {
+        MutexGuard::map(self.lock(), |inner| &mut inner.dhcp)
+    }
+
+    /// Lets the connections between two machines deliver nothing any more.
+    pub fn silence(&self, one: HostId, other: HostId) {
+        self.between(one, other).iter().for_each(|it| it.silence());
     }
 
     /// Adds rules.
