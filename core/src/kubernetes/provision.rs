@@ -99,7 +99,11 @@ async fn provide(context: &Context) -> Result<(), Error> {
 ///
 /// A worker cannot take the address of another seat. Workers that have traded addresses would wait
 /// for one another, so each first gives its old address up.
-fn next_seat(kubernetes: &Kubernetes, row: &Member, wanted: Seat) -> Result<Seat, String> {
+pub(super) fn next_seat(
+    kubernetes: &Kubernetes,
+    row: &Member,
+    wanted: Seat,
+) -> Result<Seat, String> {
     let Err(refusal) = grant(kubernetes, row, wanted) else {
         return Ok(wanted);
     };

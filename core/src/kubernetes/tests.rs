@@ -249,3 +249,32 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
         "kubernetes: 1.34.3, 0 of 1 API servers ready, 1 of 2 nodes ready\n  m1: no report: gone\n  m2: ab"
     );
 }
+
+#[test]
+fn workers_that_have_traded_addresses_both_get_their_seats() {
+    let (mut view, _) = cluster();
+    let mut kubernetes = view.kubernetes.take().unwrap();
+    let one = view.members[&WORKER].clone();
+    let other = Member {
+        id: 3,
+        peer_addresses: vec!["192.0.2.3:2380".to_owned()],
+        ..one.clone()
+    };
+    kubernetes.seats.push(Seat {
+        subnet: 2,
+        ..local().seat(&other)
+    });
+    let before = kubernetes.seats.clone();
+    for (place, row) in [(1, &one), (2, &other), (1, &one)] {
+        let wanted = Seat {
+            address: before[3 - place].address,
+            ..before[place]
+        };
+        let asked = super::provision::next_seat(&kubernetes, row, wanted).unwrap();
+        kubernetes.seats[place] = crate::state::kubernetes::grant(&kubernetes, row, asked).unwrap();
+    }
+    assert_eq!(
+        [1, 2].map(|at| kubernetes.seats[at].address),
+        [2, 1].map(|at| before[at].address)
+    );
+}

@@ -603,6 +603,7 @@ fn elections_and_log(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
     };
     let vote = Some(higher);
     let append = AppendRequest {
+        quorum_missed_micros: 0,
         acknowledged: None,
         route,
         vote,

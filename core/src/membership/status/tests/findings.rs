@@ -48,7 +48,8 @@ fn lines(status: &Status, facts: &LeaderFacts<'_>) -> String {
 #[test]
 fn a_report_is_trouble_only_beyond_its_threshold() {
     type Change = fn(&mut NodeReport);
-    let table: [(Change, Option<Kind>); 13] = [
+    let table: [(Change, Option<Kind>); 14] = [
+        (|it| it.clock_floor = Some(FACTS.now), Some(Kind::Clock)),
         (|it| it.sync_ms = Some(100.0), None),
         (|it| it.sync_ms = Some(101.0), Some(Kind::SlowDisk)),
         (|it| it.round_trip_ms = Some(50.0), None),
