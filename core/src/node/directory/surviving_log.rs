@@ -109,10 +109,14 @@ impl SurvivingLog {
                 kept.index, fence.last.1
             ));
         }
-        let damage = match self.0.damage.as_ref()? {
-            DatabaseError::Corrupt { file, detail } => format!("{file}: {detail}"),
-            DatabaseError::Missing { file } => format!("{file} is missing"),
-            other => other.to_string(),
+        let damage = match &self.0.damage {
+            Some(DatabaseError::Corrupt { file, detail }) => format!("{file}: {detail}"),
+            Some(DatabaseError::Missing { file }) => format!("{file} is missing"),
+            Some(other) => other.to_string(),
+            None if self.0.contents.dropped.is_some() => {
+                "its last batch cannot be read, which is harmless only after a power cut".to_owned()
+            }
+            None => return None,
         };
         let known = self
             .0
@@ -125,7 +129,7 @@ impl SurvivingLog {
             count => format!("At least {count} later entries are lost"),
         };
         Some(format!(
-            "The log is damaged ({damage}). A recovery keeps the entries up to {}. {behind}, acknowledged writes among them.",
+            "The log is damaged ({damage}). A recovery keeps the entries up to {}. {behind}, and they may hold acknowledged writes.",
             kept.index
         ))
     }

@@ -125,7 +125,7 @@ pub struct Contents {
     pub peer_positions: Vec<(NodeId, PeerPosition)>,
     /// The bytes of the entries, with the padding between them.
     pub bytes: u64,
-    /// The batch that [`SegmentLog::open`] has left out.
+    /// The last batch, if it was left out.
     pub dropped: Option<DroppedBatch>,
 }
 

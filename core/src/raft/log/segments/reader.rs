@@ -108,7 +108,10 @@ impl Inspection {
         let (segments, replayed) = Segments::read(disk, directory)?;
         let segments = Arc::new(segments);
         let reader = |index| SegmentReader::new(Arc::clone(&segments), Arc::new(Mutex::new(index)));
-        let contents = replayed.index.contents();
+        let contents = Contents {
+            dropped: replayed.dropped,
+            ..replayed.index.contents()
+        };
         let parts = replayed.earlier.into_iter().chain([replayed.index]);
         Ok(Self {
             contents,
