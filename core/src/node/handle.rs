@@ -210,6 +210,12 @@ impl NodeHandle {
         self.status.latest()
     }
 
+    /// The text of that status, with its alarms and findings. `None` unless this node leads.
+    #[must_use]
+    pub fn status_text(&self) -> Option<String> {
+        Some(self.status.latest_reply()?.text)
+    }
+
     /// The leases whose time the leader counts. `None` if no leader responds.
     pub fn counted_leases(&self) -> BoxFuture<'_, Option<Vec<LeaseId>>> {
         Box::pin(async { self.leases.by_expiry().await.ok() })

@@ -133,7 +133,7 @@ impl Site {
     pub(crate) fn shell(&mut self, machine: &str, line: &str) -> Said {
         let (settings, data_dir) = (self.settings(machine), self.world.path(machine));
         let line = line.replace("/var/lib/quorate", data_dir.to_str().unwrap());
-        let line = line.replace("LINE", &format!("'{}'", self.join_line));
+        let line = line.replace("LINE", &format!("'{}'", self.join_line.replace(' ', "' '")));
         let path = std::env::var("PATH").unwrap_or_default();
         let endpoint = format!("127.0.0.1:{}", self.world.client_port(machine));
         let output = Command::new("sh")

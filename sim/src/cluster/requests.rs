@@ -80,7 +80,7 @@ impl<E: Engine> Cluster<'_, E> {
         Some(self.replica(HostId::new(number))?.timing())
     }
 
-    /// What `quorate status` prints at the leader. `None` without a leader.
+    /// What `quorate status` prints at the leader, without findings. `None` without a leader.
     #[must_use]
     pub fn status_text(&self) -> Option<String> {
         let (_, leader) = self.leading_node()?;

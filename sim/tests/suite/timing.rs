@@ -208,7 +208,8 @@ fn stalled_disk_is_named_and_the_firewall_is_not<E: Engine>() {
         let _ = cluster.world().stall_disk(stalled, secs(40));
         cluster.put(leader, "key", "value").expect("two are enough");
         cluster.advance(secs(35));
-        let status = cluster.status_text().expect("there is a leader");
+        let status = cluster.with_node(leader, |node| async move { node.status_text() });
+        let status = status.expect("it runs").expect("it leads");
         assert!(status.contains("its disk is stalled"), "{status}");
         let log = format!("{:?}", cluster.world().log().lines());
         assert_eq!(log.matches("disk is stalled").count(), 1, "{log}");
