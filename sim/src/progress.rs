@@ -299,6 +299,7 @@ mod tests {
             }],
             running: hosts(&[1, 2, 3]),
             able: hosts(able),
+            forwarding: Hosts::new(),
             impaired: cut.iter().map(link).collect(),
             cut: cut.iter().map(link).collect(),
             latency: Duration::ZERO,

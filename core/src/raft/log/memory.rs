@@ -437,6 +437,7 @@ mod tests {
     /// A log of the entries up to 20, all of them on the disk, purged up to 10 or not at all.
     fn memory(purged: Option<u64>) -> Memory {
         Memory::new(Contents {
+            dropped: None,
             vote: None,
             last: Some(log_id(1, 20)),
             purged: purged.map(|index| log_id(1, index)),
