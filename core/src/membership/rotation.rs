@@ -146,7 +146,7 @@ impl fmt::Display for KeyStatus {
         if let Some(until) = self.clients_until_ms.map(WallTime::from_millis) {
             writeln!(
                 f,
-                "  CA rotation: the members use the new CA. Clients need new files from `quorate client-cert` by {until}"
+                "  CA rotation: the members use the new CA. Clients need new certificates by {until}"
             )?;
         } else if let Some(phase) = self.rotation {
             write!(f, "  CA rotation: in the phase {phase}")?;
