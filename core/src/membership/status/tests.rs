@@ -296,6 +296,8 @@ fn the_json_is_what_the_documentation_says() {
           ],
           "client_addresses": [],
           "leaving": false,
+          "data": null,
+          "compared_ms": null,
           "version": null,
           "trouble": null,
           "disk_full": null,

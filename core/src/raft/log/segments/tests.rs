@@ -361,7 +361,7 @@ fn scan_passes_beside_writes_and_recycling_and_finds_a_flipped_bit() {
     assert_eq!(scan.step().unwrap(), None);
     grow(&mut segment_log, 5, 10);
     while scan.step().unwrap().is_none() {}
-    write(&mut segment_log, &[entries(1, 125..126)]);
+    write(&mut segment_log, &[entries(1, 125..126), Step::GiveBack]);
     for pattern in ["command 120.", "command 125.", "QRATLOG1"] {
         let (file, intact) = flip(directory.path(), pattern.as_bytes());
         let mut scan = segment_log.reader().scan();
