@@ -36,6 +36,7 @@ pub(crate) fn works(etcdctl: &Path) {
         .refused(3, "systemctl start quorate");
     operator.with_one_machine();
     operator.with_lost_members();
+    operator.with_damage_and_no_quorum();
     operator.without_a_quorum();
 
     let code = SOURCES.iter().flat_map(|source| source.lines());
@@ -117,6 +118,43 @@ impl Operator {
         self.follow("rotation", "--skip");
         self.ends("rotation");
         self.add_third("e");
+    }
+
+    /// A voter has lost its log, and cannot be mended until the others return.
+    fn with_damage_and_no_quorum(&mut self) {
+        for machine in ["b", "e"] {
+            self.site.kill(machine);
+        }
+        self.run("systemctl stop quorate");
+        self.run("rm /var/lib/quorate/log.*.wal; systemctl start quorate");
+        let command = self.advised("damaged", "recover");
+        self.run("systemctl stop quorate");
+        // The command asks for the positions of the others, and prints that of its own machine.
+        let mut flags = String::new();
+        for machine in ["a", "b", "e"] {
+            let said = self.site.shell(machine, &command);
+            said.refused(6, "repeat the command here with the --other");
+            flags += said
+                .out
+                .split("this copy is")
+                .nth(1)
+                .unwrap()
+                .lines()
+                .next()
+                .unwrap();
+        }
+        let line = format!("{command}{flags}");
+        assert!(
+            ["a", "b", "e"]
+                .into_iter()
+                .any(|it| self.site.shell(it, &line).code == Some(0))
+        );
+        self.typed.push(command);
+        for machine in ["a", "b", "e"] {
+            self.site.type_in(machine, "systemctl start quorate");
+        }
+        self.run("quoratectl status # prints: high-availability: yes");
+        self.ends("damaged");
     }
 
     fn without_a_quorum(&mut self) {
