@@ -60,7 +60,18 @@ async fn announce(node: &NodeContext, changes: &MemberChanges) -> bool {
         if has_failed || wanted.peer_addresses != row.peer_addresses {
             node.leader.search().await;
         }
-        let described = changes.describe(wanted).await;
+        // A deposed leader waits for its own proposal, until a search finds its successor.
+        let searches = async {
+            loop {
+                runtime::sleep(ROUND).await;
+                node.leader.search().await;
+            }
+        };
+        let described = tokio::select! {
+            biased;
+            described = changes.describe(wanted) => described,
+            never = searches => never,
+        };
         has_failed = described.is_err();
         match described {
             Ok(()) => {}

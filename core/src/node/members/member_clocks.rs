@@ -1,5 +1,5 @@
-//! The time by the members' clocks, for tokens and certificates. One wrong clock must neither expire
-//! all tokens of a cluster nor sign anything.
+//! The time by the members' clocks, for tokens and certificates. One wrong clock must neither
+//! expire all tokens of a cluster nor sign anything.
 
 use std::sync::Arc;
 use std::time::Duration;
