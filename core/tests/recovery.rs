@@ -332,9 +332,11 @@ async fn outdated_data_without_newer_ones_are_recovered() {
         ..record
     };
     place.write_identity(&outdated).unwrap();
-    let refused = Node::start(config(&directory), Beginning::Existing).await;
-    let refused = refused.err().unwrap().to_string();
-    assert!(refused.contains("run `quorate recover`"), "{refused}");
+    let waiting = Node::start(config(&directory), Beginning::Existing)
+        .await
+        .unwrap();
+    assert!(waiting.handle().repairs().is_due && waiting.replica().raft().is_none());
+    waiting.stop().await;
     // Otherwise a voter that answers would make `recover` say "start it instead".
     assert!(!examine(&directory).unwrap().survivor().can_return);
     recover(&directory);

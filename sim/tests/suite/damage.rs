@@ -640,15 +640,21 @@ fn one_copy_ends_when_a_partition_between_them_heals<E: Engine>() {
                 let clone = cluster.clone_machine(original);
                 split(cluster, [leader, original, third], clone);
                 let _ = cluster.world().start(clone);
-                write(cluster, leader, "lost");
+                write(cluster, leader, "here");
                 cluster.advance(Duration::from_secs(20));
-                write(cluster, third, "kept");
+                write(cluster, third, "there");
                 cluster.heal();
                 cluster.advance(Duration::from_secs(30));
                 let ended = [HostId::new(original), clone].map(|it| cluster.is_refused_as_copy(it));
                 assert_ne!(ended[0], ended[1], "seed {seed}: {}", cluster.describe());
-                assert_eq!(cluster.get(leader, "kept0").as_deref(), Some("value"));
-                assert_eq!(cluster.repairs(leader).only_copies.len(), 1);
+                // Either side may win. The other one keeps its writes aside.
+                let sides = [(leader, "here0"), (third, "there0")];
+                let won = sides.map(|(node, key)| cluster.get(node, key).is_some());
+                assert_ne!(won[0], won[1], "seed {seed}: {}", cluster.describe());
+                assert_eq!(
+                    sides.map(|(node, _)| cluster.repairs(node).only_copies.is_empty()),
+                    won
+                );
             },
         );
     }

@@ -176,7 +176,8 @@ pub(super) fn identity_of(certified: &PeerIdentity) -> Identity {
 
 fn has_entries(directory: &Directory) -> Result<bool, StartError> {
     let log = Inspection::of(directory.shared_disk(), directory.path())?;
-    Ok(log.damage.map_or(Ok(log.contents.last.is_some()), Err)?)
+    // The start finds the damage again, and may mend it.
+    Ok(log.damage.is_some() || log.contents.last.is_some())
 }
 
 /// Reads the cluster's tables from the state; `None` on a spare. After a power loss the state may

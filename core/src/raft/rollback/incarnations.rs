@@ -6,7 +6,7 @@
 //! refused. Silence admits the caller, because a member may have moved.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,8 +22,9 @@ use crate::runtime::{self, Instant};
 const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The incarnations of this node and of its peers.
+#[derive(Default)]
 pub struct Incarnations {
-    own: u64,
+    own: OnceLock<u64>,
     peers: Mutex<BTreeMap<NodeId, Known>>,
     /// The voter that has refused this node as a second copy.
     refused_by: Mutex<Option<NodeId>>,
@@ -63,20 +64,14 @@ impl Check {
 }
 
 impl Incarnations {
-    pub(in crate::raft) fn draw() -> Self {
-        let mut bytes = [0; 8];
-        runtime::secret(&mut bytes);
-        Self {
-            own: u64::from_le_bytes(bytes).max(1),
-            peers: Mutex::default(),
-            refused_by: Mutex::default(),
-        }
-    }
-
     /// The incarnation of this node.
     #[must_use]
     pub fn own(&self) -> u64 {
-        self.own
+        *self.own.get_or_init(|| {
+            let mut bytes = [0; 8];
+            runtime::secret(&mut bytes);
+            u64::from_le_bytes(bytes).max(1)
+        })
     }
 
     /// The address that a second copy of `node` has named, if one has ended lately.
@@ -116,7 +111,7 @@ impl Incarnations {
                 Some((runtime::now(), address.collect()));
         }
         IdentifyResponse {
-            incarnation: self.own,
+            incarnation: self.own(),
         }
     }
 

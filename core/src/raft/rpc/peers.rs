@@ -90,7 +90,7 @@ impl Peers {
         let timeout = timing.election().1;
         Self {
             identity,
-            incarnations: Incarnations::draw(),
+            incarnations: Incarnations::default(),
             view,
             options: ChannelOptions {
                 connect_timeout: timeout,

@@ -10,6 +10,7 @@ use rusqlite::ffi::SQLITE_IOERR_DATA;
 use super::database_error::DatabaseError;
 use super::sqlite::{Databases, Layout, Synchronous};
 use super::vfs::ChecksumVfs;
+use super::written_frames::WrittenFrames;
 
 /// The facts that all connections of this process share about one database.
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub(super) struct FileUse {
     pub(super) ended: Option<String>,
     /// Length of the write-ahead log, in pages, that triggers the next warning.
     alarm_at: Option<u32>,
+    /// What the open connections have written.
+    pub(super) frames: WrittenFrames,
 }
 
 impl FileUse {
@@ -196,6 +199,9 @@ impl Drop for Registration {
     fn drop(&mut self) {
         if let Some(used) = self.databases.uses().get_mut(self.file) {
             used.open -= 1;
+            if used.open == 0 {
+                used.frames = WrittenFrames::default();
+            }
         }
     }
 }

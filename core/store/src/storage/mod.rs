@@ -7,6 +7,7 @@
 //! | `checkpoint.rs` | moves pages from the write-ahead log into the database file |
 //! | `free_pages.rs` | gives free pages of a database back to the file system |
 //! | `page_checksums.rs` | a checksum at the end of each page |
+//! | `written_frames.rs` | finds a lost write to the write-ahead log |
 //! | `vfs.rs` | the functions that SQLite calls to read and write such pages |
 //! | `database_error.rs` | errors of a database |
 //! | `file_names.rs` | the name of every file in the data directory |
@@ -56,6 +57,7 @@ pub mod repairs;
 pub mod sqlite;
 pub mod staging;
 mod vfs;
+mod written_frames;
 
 /// The format of a data directory: its layout, `identity.json`, the log and the state. A file with
 /// another format number is refused.

@@ -7,7 +7,8 @@
 //! The idea is that of SQLite's [checksum VFS](https://www.sqlite.org/cksumvfs.html).
 //!
 //! In the database file the number of the page is added to its checksum, so a page at a wrong place
-//! is damaged. A checksum does not say how old a page is, so a lost write is not found.
+//! is damaged. A checksum does not say how old a page is, so a lost write is found only in the
+//! write-ahead log ([`WrittenFrames`]).
 //!
 //! A checkpoint does not check the pages that it copies, so a damaged page is found by the next
 //! read of it. If the checkpoint ended there, the file would have some new pages. SQLite's next
@@ -23,6 +24,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::written_frames::WrittenFrames;
+
+/// The bytes before each page in the write-ahead log.
+const FRAME_HEADER_BYTES: usize = 24;
 /// Bytes that are reserved at the end of each page.
 pub(super) const RESERVED_BYTES: u8 = 12;
 /// The beginning of the first page, and of no other page.
@@ -45,7 +50,7 @@ pub(super) enum Place {
     /// In the database file, at this offset.
     Database(i64),
     /// In the write-ahead log, where the offset does not tell the number of a page.
-    WriteAheadLog,
+    WriteAheadLog(i64),
 }
 
 /// A page fails its checksum.
@@ -58,6 +63,7 @@ pub(super) struct PageChecksums {
     page_bytes: usize,
     damaged: DamagedPages,
     in_checkpoint: AtomicBool,
+    frames: WrittenFrames,
 }
 
 impl PageChecksums {
@@ -66,7 +72,13 @@ impl PageChecksums {
             page_bytes: usize::try_from(page_bytes).expect("a page fits into memory"),
             damaged,
             in_checkpoint: AtomicBool::new(false),
+            frames: WrittenFrames::default(),
         }
+    }
+
+    /// Shares `frames` with the other connections to the database.
+    pub(super) fn sharing(self, frames: WrittenFrames) -> Self {
+        Self { frames, ..self }
     }
 
     /// Notes that a checkpoint begins or ends to copy pages.
@@ -77,6 +89,13 @@ impl PageChecksums {
     /// Checks what was read, if it is a page. SQLite gets zeros in place of the checksum, so that
     /// damage there does not get into the sums of the write-ahead log.
     pub(super) fn check(&self, bytes: &mut [u8], place: Place) -> Result<(), DamagedPage> {
+        if self.is_stale(bytes, place) {
+            if !self.is_in_checkpoint() {
+                return Err(DamagedPage);
+            }
+            // The copy has to fail its checksum.
+            bytes[bytes.len() / 2] ^= 1;
+        }
         if bytes.len() != self.page_bytes || self.is_in_checkpoint() {
             return Ok(());
         }
@@ -106,10 +125,31 @@ impl PageChecksums {
             Some(sum) if self.is_in_checkpoint() => u32::from_ne_bytes(*sum),
             _ => crc32fast::hash(content),
         };
+        if let Some(frame) = self.frame(place) {
+            self.frames.note(frame, sum);
+        }
         buffer.clear();
         buffer.extend_from_slice(content);
         buffer.extend_from_slice(words(sum, self.number(place)).as_flattened());
         buffer
+    }
+
+    /// Whether a page or a whole frame is another one than was written there. SQLite reads frames
+    /// to compute its own sums again, which would make a stale page valid for good.
+    fn is_stale(&self, bytes: &[u8], place: Place) -> bool {
+        if ![self.page_bytes, self.page_bytes + FRAME_HEADER_BYTES].contains(&bytes.len()) {
+            return false;
+        }
+        let stored = self.frame(place).zip(split(bytes).1.first_chunk());
+        stored.is_some_and(|(frame, sum)| self.frames.is_stale(frame, u32::from_ne_bytes(*sum)))
+    }
+
+    /// The number of the frame whose header or page begins at `place`.
+    fn frame(&self, place: Place) -> Option<usize> {
+        let Place::WriteAheadLog(offset) = place else {
+            return None;
+        };
+        Some(usize::try_from(offset).ok()? / (self.page_bytes + FRAME_HEADER_BYTES))
     }
 
     fn is_in_checkpoint(&self) -> bool {
@@ -122,7 +162,7 @@ impl PageChecksums {
             Place::Database(offset) => {
                 u32::try_from(offset / self.page_bytes as i64 + 1).unwrap_or_default()
             }
-            Place::WriteAheadLog => 0,
+            Place::WriteAheadLog(_) => 0,
         }
     }
 }
@@ -356,5 +396,32 @@ mod tests {
         let failed = written.databases().copy_to(&CHECKED, &target).unwrap_err();
         assert!(matches!(failed, DatabaseError::Corrupt { .. }), "{failed}");
         assert_eq!(written.bytes("some.db"), damaged, "it is evidence");
+    }
+
+    #[test]
+    fn page_that_a_lost_write_leaves_in_the_log_is_found_also_behind_a_checkpoint() {
+        let (sums, frame) = (
+            PageChecksums::new(512, DamagedPages::Refuse),
+            Place::WriteAheadLog(56),
+        );
+        let [mut old, mut new] =
+            [1, 2].map(|byte| sums.seal(&[byte; 512], frame, &mut Vec::new()).to_vec());
+        assert_eq!(sums.check(&mut new, frame), Ok(()));
+        assert_eq!(sums.check(&mut old, frame), Err(DamagedPage));
+        let mut whole = [&[0; FRAME_HEADER_BYTES][..], &old].concat();
+        assert_eq!(
+            sums.check(&mut whole, Place::WriteAheadLog(32)),
+            Err(DamagedPage)
+        );
+        sums.set_in_checkpoint(true);
+        assert_eq!(sums.check(&mut old, frame), Ok(()));
+        let mut copy = sums
+            .seal(&old, Place::Database(512), &mut Vec::new())
+            .to_vec();
+        sums.set_in_checkpoint(false);
+        assert_eq!(
+            sums.check(&mut copy, Place::Database(512)),
+            Err(DamagedPage)
+        );
     }
 }

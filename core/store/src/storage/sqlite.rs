@@ -325,7 +325,9 @@ impl Databases {
         let registration = Arc::new(Registration::new(self.clone(), layout));
         let sql = |error| DatabaseError::new(&file, error);
         let checksums = layout.page_checksums.then(|| {
-            let checksums = PageChecksums::new(layout.page_bytes, self.damaged_pages);
+            let frames = self.uses().entry(layout.file).or_default().frames.clone();
+            let checksums =
+                PageChecksums::new(layout.page_bytes, self.damaged_pages).sharing(frames);
             ChecksumVfs::new(self.vfs.as_deref(), checksums, Arc::clone(&registration))
         });
         let checksums = checksums.transpose().map_err(sql)?;

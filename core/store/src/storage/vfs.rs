@@ -67,7 +67,7 @@ impl Methods {
         if self.is_database {
             Place::Database(offset)
         } else {
-            Place::WriteAheadLog
+            Place::WriteAheadLog(offset)
         }
     }
 }

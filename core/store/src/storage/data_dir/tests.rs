@@ -136,7 +136,7 @@ fn no_error_advises_to_delete_databases() {
     refusals.push(refusal());
     directory.write_identity(&record()).unwrap();
     StdDisk.remove(&directory.path().join(LOG_HEAD)).unwrap();
-    refusals.push(refusal());
+    refusals.push(directory.require_log().unwrap_err());
     for refused in refusals {
         let text = refused.to_string();
         let deletes = ["wipe", "delete", "remove it", "remove the dir"];
