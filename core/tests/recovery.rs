@@ -480,7 +480,11 @@ async fn a_recovery_knows_the_members_that_only_the_log_has() {
     for _ in 0..2 {
         let found = examine(&directory).unwrap();
         assert_eq!(found.survivor().others.len(), 2);
-        assert_eq!(found.survivor().revision, 1, "the state was changed");
+        assert!(found.survivor().revision > 1, "the log has writes");
+        drop(found);
+        let databases = Directory::new(runtime::disk(), directory.clone()).databases();
+        let state = State::open(&databases, OpenMode::MustExist).unwrap();
+        assert_eq!(state.revision().0, 1, "the state was changed");
     }
     recover(&directory);
     start(&directory).await;
