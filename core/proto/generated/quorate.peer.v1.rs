@@ -94,6 +94,8 @@ pub struct StateDigest {
 pub struct DigestReport {
     #[prost(uint64, tag = "1")]
     pub round: u64,
+    #[prost(bool, tag = "5")]
+    pub is_copy: bool,
     #[prost(oneof = "digest_report::Outcome", tags = "2, 3, 4")]
     pub outcome: ::core::option::Option<digest_report::Outcome>,
 }

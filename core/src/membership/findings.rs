@@ -37,6 +37,9 @@ const QUOTA_WARNING_PERCENT: u64 = 80;
 /// A member that has sent a report within this time runs. The leader asks once a second.
 const REPORT_LIFE_MS: u64 = 3_500;
 
+/// The advice when the sound voters are no quorum.
+const RECOVER: &str = "Too few sound voters are left for a repair. Stop all nodes, and run `quorate recover` on each: it finds the newest copy";
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
@@ -158,24 +161,37 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
 }
 
 /// The problems of the node `me`, which reaches no leader. `own` is its report, and `newer` the
-/// epoch of a recovery that has left it out.
+/// epoch of a recovery that has left it out. `running` says of each member that responds whether
+/// it waits for a repair.
 #[must_use]
 pub fn find_without_leader(
     view: &MemberView,
     me: NodeId,
     own: &NodeReport,
+    running: &BTreeMap<NodeId, bool>,
     newer: Option<Epoch>,
 ) -> Vec<Finding> {
     if let Some(epoch) = newer {
         return with_advice(vec![Some(old_epoch(epoch))], None);
     }
-    let others = view.holders(me).into_iter().map(|node| view.name(node));
-    let problem = "this node reaches no leader".to_owned();
+    let (voters, holders) = (view.voters(), view.holders(me));
+    let silent = holders.iter().filter(|node| !running.contains_key(node));
+    let is_flawed =
+        |node: &&NodeId| running.get(node) == Some(&true) || **node == me && own.repair.is_due;
+    let flawed = Vec::from_iter(voters.iter().filter(is_flawed).map(|node| view.name(*node)));
+    let problem = match flawed.is_empty() {
+        true => "this node reaches no leader".to_owned(),
+        false => format!(
+            "this node reaches no leader, and the data of {} wait for a repair",
+            flawed.join(" and ")
+        ),
+    };
     let remedy = match view.members.get(&me).map(Member::role) {
         Some(Role::Spare) => "Check this machine's network, and ask a voter for its status".into(),
+        _ if flawed.len() * 2 >= voters.len() => RECOVER.into(),
         // The only voter needs no other member.
         _ if view.voters() == [me].into() => Remedy::RestoreQuorum(Vec::new()),
-        _ => Remedy::RestoreQuorum(others.collect()),
+        _ => Remedy::RestoreQuorum(silent.map(|node| view.name(*node)).collect()),
     };
     let quorum = Finding::of_cluster(Kind::NoQuorum, problem, remedy);
     with_advice(
@@ -266,7 +282,14 @@ fn quorum(status: &Status, facts: &LeaderFacts<'_>) -> Option<Finding> {
     (status.availability == Availability::Unavailable).then(|| {
         let holders = status.nodes.iter().filter(|node| node.role.holds_data());
         let silent = holders.filter(|node| !runs(node, facts));
-        let remedy = Remedy::RestoreQuorum(silent.map(|node| node.name.clone()).collect());
+        let flawed = status
+            .nodes
+            .iter()
+            .filter(|node| node.role.votes() && !responds(node) && node.report.repair.is_due);
+        let remedy = match flawed.count() * 2 >= status.voters.total {
+            true => RECOVER.into(),
+            false => Remedy::RestoreQuorum(silent.map(|node| node.name.clone()).collect()),
+        };
         Finding::of_cluster(Kind::NoQuorum, "too few voters respond".to_owned(), remedy)
     })
 }

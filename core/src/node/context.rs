@@ -85,8 +85,12 @@ impl NodeContext {
         let holders = self.members.holders().into_iter();
         let names = holders.map(|node| self.replica.peers().name(node));
         let names = names.collect::<Vec<_>>().join(", ");
+        let is = self
+            .record
+            .flaw()
+            .map_or("is a spare", |_| "waits for its repair");
         Err(Status::failed_precondition(format!(
-            "this node is a spare: it holds no data and may change nothing but what is said of itself. Run the command on one of: {names}"
+            "this node {is}: it holds no data and may change nothing but what is said of itself. Run the command on one of: {names}"
         )))
     }
 }

@@ -92,9 +92,9 @@ fn bug_ends_with_1_and_its_last_line_repeats_it() {
     let told = report(&output);
     assert_eq!(told.verdict, Verdict::Fail);
     assert!(told.faults["disk-ignored-sync"] > 0, "{:?}", told.faults);
-    // A node that finds the loss refuses to start, and the evidence of the outage says why.
+    // A node that finds the loss leaves Raft, and the evidence of the outage says why.
     // Otherwise an invariant finds it.
-    let seen = ["the file is damaged", "is missing or damaged", "kept"];
+    let seen = ["is damaged (", "is missing or damaged", "kept"];
     let text = format!("{} {:?}", told.reason, told.evidence);
     assert!(seen.iter().any(|words| text.contains(words)), "{text}");
     assert_eq!(format!("chaos {again}"), told.repeat);

@@ -193,6 +193,10 @@ fn page_of_states_that_differ() {
                 cluster,
                 "UPDATE keys SET lease = 77 WHERE key = CAST('key' AS BLOB)",
             );
+            tamper(
+                cluster,
+                "INSERT INTO lease_keys (lease, key) VALUES (77, CAST('key' AS BLOB))",
+            );
             tamper(cluster, "INSERT INTO leases (id, ttl) VALUES (77, 500)");
             assert!(standing(cluster).contains("table leases, id 77: only n2 has ttl=500"));
             for _ in 0..64 {

@@ -31,6 +31,7 @@ over_both_engines![
     damage_that_would_take_the_quorum_is_skipped,
     damaged_node_keeps_what_may_be_the_last_copy,
     damaged_node_exposes_an_older_image,
+    standby_keeps_the_writes_that_the_only_voter_has_lost,
     former_voter_keeps_lost_writes_as_a_spare,
     empty_log_elects_nobody_who_lacks_its_fence,
     node_that_is_damaged_again_and_again_names_its_disk,
@@ -675,5 +676,24 @@ fn damage_that_would_take_the_quorum_is_skipped<E: Engine>() {
             .expect("the first one is replaced");
         cluster.advance(Duration::from_secs(60));
         assert_eq!(wipe(cluster, 3), Outcome::Installed);
+    });
+}
+
+/// The lost writes are of the term that the older image would begin next.
+fn standby_keeps_the_writes_that_the_only_voter_has_lost<E: Engine>() {
+    in_cluster::<E, _>(Seed::new(59), Options::none(2), Keep::Last(60), |cluster| {
+        cluster.advance(Duration::from_secs(10));
+        let image = cluster.world().machine(HostId::new(1)).disk().save();
+        let _ = cluster.node(1).kill().start();
+        cluster.advance(Duration::from_secs(3));
+        write(cluster, 1, "lost");
+        cluster.advance(Duration::from_secs(3));
+        let _ = cluster.node(2).kill();
+        cluster.world().put_back(HostId::new(1), image);
+        cluster.advance(Duration::from_secs(3));
+        assert_eq!(cluster.put_many(1, 30), 30);
+        let _ = cluster.node(2).start();
+        cluster.advance(Duration::from_secs(10));
+        assert_eq!(cluster.repairs(2).only_copies.len(), 1);
     });
 }

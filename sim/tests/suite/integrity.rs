@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use quorate::raft::timing::config::Trimming;
 use quorate::runtime::{Disk as _, Open};
 use quorate::state::LAYOUT;
 use quorate::storage::sqlite::{OpenMode, Synchronous};
@@ -17,6 +18,8 @@ over_both_engines![
     member_with_a_changed_row_is_mended_also_if_it_leads,
     difference_without_a_majority_discards_nothing,
     member_is_compared_soon_after_its_start,
+    copy_of_a_wrong_state_overrules_nobody,
+    deleted_state_of_a_running_node_is_mended,
     scan_finds_a_flipped_bit_that_nobody_reads,
     only_voter_never_repeats_a_revision_of_a_dropped_batch,
     only_voter_rebuilds_its_state_whenever_the_power_fails,
@@ -223,4 +226,59 @@ fn only_voter_rebuilds_its_state_whenever_the_power_fails<E: Engine>() {
         operation += 1 + operation / 30;
     }
     assert!(operation > 10);
+}
+
+fn copy_of_a_wrong_state_overrules_nobody<E: Engine>() {
+    let options = Options {
+        trimming: Trimming {
+            snapshot_every: 20,
+            keep: 0,
+        },
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(3), options, Keep::Last(60), |cluster| {
+        cluster.advance(secs(10));
+        let wrong = cluster.leader().unwrap();
+        let [behind, sound] = [0, 1].map(|step| 1 + (wrong + step) % 3);
+        cluster.node(behind).kill();
+        assert_eq!(cluster.put_many(wrong, 100), 100);
+        cluster.advance(secs(5));
+        cluster.node(sound).kill();
+        let changed = cluster.on(wrong, |replica| async move {
+            let other = replica
+                .databases()
+                .writer(&LAYOUT, Synchronous::Full, OpenMode::MustExist);
+            other
+                .unwrap()
+                .execute("INSERT INTO leases (id, ttl) VALUES (77, 1000000)", [])
+                .unwrap()
+        });
+        assert_eq!(changed, Ok(1));
+        cluster.node(behind).start();
+        cluster.advance(secs(20));
+        cluster.node(behind).crash().start();
+        cluster.node(sound).start();
+        cluster.advance(secs(75));
+        assert_eq!(
+            (told(cluster, "installed"), told(cluster, "files set aside")),
+            (1, 0)
+        );
+        assert!(
+            cluster
+                .status_text()
+                .unwrap()
+                .contains("Nothing is discarded")
+        );
+        assert!(!is_highly_available(cluster));
+    });
+}
+
+fn deleted_state_of_a_running_node_is_mended<E: Engine>() {
+    with_key::<E>(3, |cluster| {
+        let disk = cluster.world().machine(HostId::new(2)).disk().mount();
+        disk.remove(Path::new("/data/state.db")).unwrap();
+        cluster.advance(secs(75));
+        assert_eq!(cluster.repairs(2).count, 1);
+        assert!(is_highly_available(cluster));
+    });
 }

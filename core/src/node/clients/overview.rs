@@ -144,17 +144,21 @@ impl Overview {
             Ok(Err(error)) => Err(error.message().to_owned()),
             Err(_elapsed) => Err("the leader does not respond".to_owned()),
         };
-        status.unwrap_or_else(|reason| self.without_leader(&reason))
+        match status {
+            Ok(status) => status,
+            Err(reason) => self.without_leader(&reason).await,
+        }
     }
 
     /// The status while no leader responds: the members by this node's own view.
-    fn without_leader(&self, reason: &str) -> Value {
+    async fn without_leader(&self, reason: &str) -> Value {
+        let reply = self.board.without_leader(reason).await;
         let view = self.node.members.view();
         let nodes = view.members.values().map(|row| {
             let role = Role::from_stored(row.role);
             json!({ "name": row.name, "role": role, "failure_domain": row.failure_domain })
         });
-        let mut status = public(&self.board.without_leader(reason).json).unwrap_or_default();
+        let mut status = public(&reply.json).unwrap_or_default();
         status["nodes"] = nodes.collect();
         status
     }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::certificates::Certificates;
@@ -179,7 +180,7 @@ impl StatusBoard {
     }
 
     /// The status while no leader responds, for this `reason`.
-    pub(crate) fn without_leader(&self, reason: &str) -> StatusReply {
+    pub(crate) async fn without_leader(&self, reason: &str) -> StatusReply {
         let (replica, view) = (&self.node.replica, self.node.members.view());
         let own = NodeReport {
             clock_floor: self.signing_key.clocks.behind(),
@@ -190,7 +191,18 @@ impl StatusBoard {
             ..NodeReport::default()
         };
         let (me, newer) = (self.node.identity().node, replica.problem().newer_epoch());
-        let found = findings::find_without_leader(&view, me, &own, newer);
+        let asked = view.holders(me).into_iter().map(|node| async move {
+            let report = replica
+                .peers()
+                .report(node, replica.timing().election().1 * 2)
+                .await?;
+            Some((
+                node,
+                report.last.is_none() && report.repair.is_some_and(|it| it.is_due),
+            ))
+        });
+        let running = join_all(asked).await.into_iter().flatten().collect();
+        let found = findings::find_without_leader(&view, me, &own, &running, newer);
         let json = serde_json::json!({
             "availability": "unavailable",
             "high_availability": false,

@@ -237,7 +237,8 @@ mod tests {
         SHOW,
         "/quorate.join.v1.Membership/HandOverSigner",
     ];
-    const WORKER_CALLS: [&str; 8] = [
+    const WORKER_CALLS: [&str; 9] = [
+        "/quorate.peer.v1.Peer/Identify",
         REPORT,
         "/quorate.join.v1.Membership/Renew",
         "/quorate.join.v1.Membership/Status",

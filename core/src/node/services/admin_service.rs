@@ -94,8 +94,10 @@ impl Service for AdminService {
 impl AdminService {
     async fn status(&self, _: StatusRequest) -> Result<StatusReply, Status> {
         let board = &self.node.status;
-        let status = board.status().await;
-        Ok(status.unwrap_or_else(|error| board.without_leader(error.message())))
+        match board.status().await {
+            Err(error) => Ok(board.without_leader(error.message()).await),
+            status => status,
+        }
     }
 
     async fn add_node(&self, asked: AddNodeRequest) -> Result<AddNodeReply, Status> {

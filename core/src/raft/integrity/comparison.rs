@@ -35,6 +35,8 @@ pub struct Comparison {
 #[derive(Debug, Default)]
 struct Member {
     heard: Instant,
+    /// Whether its state is an unconfirmed copy of another member's.
+    is_copy: bool,
     /// Whether the member was away after its digest of this round.
     has_returned: bool,
     /// The outcome in this round, and when it arrived.
@@ -93,7 +95,7 @@ impl Comparison {
         }
         let member = self.members.entry(node).or_default();
         member.has_returned |= member.outcome.is_some() && now - member.heard >= AWAY;
-        member.heard = now;
+        (member.heard, member.is_copy) = (now, report.is_copy);
         if member.outcome.map(|(known, _)| known) != report.outcome {
             member.outcome = report.outcome.map(|outcome| (outcome, now));
         }
@@ -116,20 +118,24 @@ impl Comparison {
                 groups.entry(hash).or_default().insert(*node);
             }
         }
+        let has_witness = |group: &BTreeSet<NodeId>| {
+            let originals = group.iter().filter(|node| !self.members[node].is_copy);
+            let is_unanimous = groups.len() == 1 && voters.iter().all(|set| set.is_subset(group));
+            originals.count() > 1 || is_unanimous && group.len() > 1
+        };
         let decides = |group: &BTreeSet<NodeId>| {
             let is_majority =
                 |set: &BTreeSet<NodeId>| 2 * set.intersection(group).count() > set.len();
             // The only voter may be the damaged one, so it overrules nobody without a second copy.
-            voters.iter().all(is_majority) && (group.len() > 1 || self.members.len() == 1)
+            voters.iter().all(is_majority) && (has_witness(group) || self.members.len() == 1)
         };
         let agreed = groups
             .iter()
             .find(|(_, group)| decides(group))
             .map(|(hash, _)| *hash);
         if let Some(request) = &mut self.request {
-            let has_witness = |hash: &u64| groups[hash].len() > 1;
             request.agreed = agreed
-                .filter(has_witness)
+                .filter(|hash| has_witness(&groups[hash]))
                 .map(|hash| StateDigest { format, hash });
         }
         for member in self.members.values_mut() {
@@ -176,20 +182,25 @@ mod tests {
     use super::*;
 
     /// Each letter is the digest of one node, from 0. A capital has another format, and `-` is
-    /// none. Returns the agreed letter, and a sign for each verdict.
+    /// none. `@` is an unconfirmed copy of `a`. Returns the agreed letter, and a sign for each
+    /// verdict.
     fn judged(digests: &str, voters: &[&[u64]]) -> String {
         let mut comparison = Comparison::default();
         comparison.begin(1, 9);
         for (node, letter) in (0..).zip(digests.bytes()) {
             let digest = StateDigest {
                 format: letter.is_ascii_uppercase().into(),
-                hash: letter.into(),
+                hash: if letter == b'@' { b'a' } else { letter }.into(),
             };
             let outcome = (letter != b'-').then_some(Outcome::Digest(digest));
             comparison.note(
                 1,
                 NodeId(node),
-                DigestReport { round: 1, outcome },
+                DigestReport {
+                    round: 1,
+                    outcome,
+                    is_copy: letter == b'@',
+                },
                 Instant::default(),
             );
             // Reports of other rounds and terms count for nothing.
@@ -200,6 +211,7 @@ mod tests {
                     DigestReport {
                         round,
                         outcome: None,
+                        is_copy: false,
                     },
                     Instant::default(),
                 );
@@ -236,6 +248,9 @@ mod tests {
         for (digests, voters, expected) in [
             ("baa", three, "a !=="),
             ("aa-b", three, "a ==-!"),
+            ("a@b", three, "- ???"),
+            ("a@-", three, "- ---"),
+            ("a@@", three, "a ==="),
             ("abc", three, "- ???"),
             ("ab-", three, "- ??-"),
             ("ab-aa", three, "- ??-??"),

@@ -10,9 +10,11 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `comparison.rs` | the leader's rounds and verdicts; pure |
+//! | `copy_mark.rs` | a received state is no witness until it is confirmed |
 //! | `own_digest.rs` | a member's part in a round |
 //! | `scanner.rs` | the task that reads the files, and how often it does so |
 
 pub mod comparison;
+pub(super) mod copy_mark;
 pub(super) mod own_digest;
 pub mod scanner;

@@ -55,6 +55,7 @@ impl OwnDigest {
         &self,
         term: u64,
         request: &DigestRequest,
+        is_copy: bool,
     ) -> Option<DigestReport> {
         let mut own = self.0.lock();
         if own.round != (term, request.round) {
@@ -68,6 +69,7 @@ impl OwnDigest {
         Some(DigestReport {
             round: request.round,
             outcome,
+            is_copy,
         })
     }
 
@@ -161,7 +163,7 @@ mod tests {
             (6, 2, 0, None),
         ] {
             own.follow(term, &request(round, format));
-            own.respond(term, &request(round, format));
+            own.respond(term, &request(round, format), false);
             assert_eq!(own.agreement(), expected);
         }
     }

@@ -27,6 +27,9 @@ const EARLY: u32 = 20;
 /// The longest pause between two steps. Nobody can close the state meanwhile.
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
+/// Files count as damaged when so many scans in a row have failed to read them, over this time.
+const UNREADABLE: (u32, Duration) = (5, Duration::from_secs(60));
+
 /// Scans the files of a replica for as long as the node runs.
 pub struct Scanner {
     replica: Arc<Replica>,
@@ -34,6 +37,8 @@ pub struct Scanner {
     since: Instant,
     /// The bytes of the last whole scan.
     bytes: u64,
+    /// Since when all scans have failed to read, and how many those were.
+    failures: Option<(Instant, u32)>,
 }
 
 impl Scanner {
@@ -43,6 +48,7 @@ impl Scanner {
             replica,
             since: runtime::now(),
             bytes: 0,
+            failures: None,
         };
         loop {
             runtime::next_round(scanner.replica.timing().floor() * 4).await;
@@ -69,7 +75,7 @@ impl Scanner {
         let mut comparison = replica.peers().comparison();
         if let Some(report) = comparison
             .request(term)
-            .and_then(|request| own.respond(term, &request))
+            .and_then(|request| own.respond(term, &request, replica.copy_mark.is_set()))
         {
             comparison.note(term, me, report, now);
             comparison.retain(|node| stored.membership().get_node(&node).is_some());
@@ -90,7 +96,11 @@ impl Scanner {
 
     /// Reports damage if the leader has named another digest as that of the majority.
     fn take_verdict(&self) {
-        if let Some((index, false)) = self.replica.own_digest().and_then(|own| own.agreement()) {
+        let agreement = self.replica.own_digest().and_then(|own| own.agreement());
+        if let Some((index, true)) = agreement {
+            self.replica.copy_mark.confirm(index);
+        }
+        if let Some((index, false)) = agreement {
             let why = format!(
                 "its data after log entry {index} differ from those of a majority of the voters"
             );
@@ -121,6 +131,7 @@ impl Scanner {
             .replica
             .own_digest()
             .filter(|own| own.is_reading(round))?;
+        let failures = self.failures.take();
         let outcome = match scanned {
             Ok(digest) => {
                 let hash = u128::from_be_bytes(digest.hash);
@@ -138,8 +149,14 @@ impl Scanner {
             Err(StateError::Snapshot(_)) => Outcome::Missed(Nothing {}),
             Err(StateError::Closed) => Outcome::Failed(Nothing {}),
             Err(error) => {
+                let (since, earlier) = failures.unwrap_or((self.since, 0));
+                let lasts = earlier + 1 >= UNREADABLE.0 && self.since - since >= UNREADABLE.1;
+                let error = self.as_damage(error, lasts);
                 self.report(index, &error);
-                Outcome::Failed(Nothing {})
+                self.failures = (!error.is_damage()).then_some((since, earlier + 1));
+                // After a miss the next round comes early.
+                self.failures
+                    .map_or(Outcome::Failed(Nothing {}), |_| Outcome::Missed(Nothing {}))
             }
         };
         own.finish(round, outcome);
@@ -195,6 +212,18 @@ impl Scanner {
             runtime::sleep(((runtime::now() - began) * 3).min(LONGEST_PAUSE)).await;
         }
         Err(StateError::Closed)
+    }
+
+    /// Takes `error` for damage if it `lasts`, or if the state's file is gone.
+    fn as_damage(&self, error: StateError, lasts: bool) -> StateError {
+        let file = self.replica.databases().directory().join(LAYOUT.file);
+        match runtime::disk().find(&file) {
+            Ok(runtime::Found::Nothing) => StateError::Damaged("it was deleted".to_owned()),
+            _ if lasts && !error.is_damage() => {
+                StateError::Damaged("it or the log cannot be read".to_owned())
+            }
+            _ => error,
+        }
     }
 
     fn report(&self, index: u64, error: &StateError) {

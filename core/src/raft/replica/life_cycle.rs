@@ -38,6 +38,7 @@ impl Replica {
             unmoved,
         } = OpenStores::open(&self.databases, stores, node).await?;
         let skips_revisions = self.dropped.note(&log)?;
+        self.copy_mark.load();
         state.show_auth(self.auth.clone());
         let state = Arc::new(Mutex::new(state));
         let known = log.committed().map_or(0, |id| id.index);

@@ -20,6 +20,7 @@ use super::apply::snapshot::Incoming;
 use super::apply::state_machine::Progress;
 use super::dropped_batches::DroppedBatches;
 use super::instance::{CurrentInstance, Instance};
+use super::integrity::copy_mark::CopyMark;
 use super::integrity::own_digest::OwnDigest;
 use super::leadership::Leadership;
 use super::problem::Problem;
@@ -60,6 +61,7 @@ pub struct Replica {
     leadership: Leadership,
     reconfigure: Reconfigure,
     upkeep: Upkeep,
+    pub(super) copy_mark: CopyMark,
     dropped: Arc<DroppedBatches>,
     /// The users of the etcd API, also while Raft is being started again.
     auth: SharedAuth,
@@ -94,6 +96,7 @@ impl Replica {
             leadership: Leadership::new(Arc::clone(&instance), Arc::clone(&peers), pause.clone()),
             reconfigure: Reconfigure::new(Arc::clone(&instance)),
             dropped: DroppedBatches::new(databases.directory(), Arc::clone(&peers)),
+            copy_mark: CopyMark::new(databases.directory()),
             upkeep: Upkeep::new(Arc::clone(&instance)),
             databases,
             peers,

@@ -284,7 +284,20 @@ impl RollbackCheck {
     /// terms if silent `voters` may know later ones. Returns whether its vote has got that far.
     async fn forgo_votes(&self, held: PeerPosition, voters: &[BTreeSet<NodeId>]) -> bool {
         let (me, mut term) = (self.peers.identity().node, self.findings.lock().term);
-        if self.findings.lock().may_have_missed_terms(voters, me) {
+        // The only voter needs no election, so only its standbys know its terms.
+        let holders = [self
+            .peers
+            .view()
+            .holders(me)
+            .into_iter()
+            .chain([me])
+            .collect()];
+        let witnesses = if voters == [BTreeSet::from([me])] {
+            &holders
+        } else {
+            voters
+        };
+        if self.findings.lock().may_have_missed_terms(witnesses, me) {
             term = term.max(held.term) + SKIPPED_TERMS + runtime::random() % SKIPPED_TERMS;
         }
         if held.term >= term {

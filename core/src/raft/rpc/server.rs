@@ -136,7 +136,9 @@ impl PeerService {
         };
         Ok(peer::AppendResponse {
             outcome: Some(outcome),
-            digest: digest.and_then(|(request, own_digest)| own_digest.respond(term, &request)),
+            digest: digest.and_then(|(request, own_digest)| {
+                own_digest.respond(term, &request, self.replica.copy_mark.is_set())
+            }),
             watched: self.replica.is_watched(),
             held_micros: micros(runtime::now() - arrived),
             sync_micros: micros(self.replica.usual_sync()),
@@ -450,6 +452,10 @@ impl PeerService {
             };
             incoming.write(chunk).await.map_err(stopped)?;
         }
+        self.replica
+            .copy_mark
+            .set(last_log_id.map_or(0, |id| id.index))
+            .map_err(stopped)?;
         let content = incoming.finish(last_log_id).map_err(stopped)?;
         let membership = head.membership.unwrap_or_default();
         let stored = head.membership_id.map(|id| (id, membership));

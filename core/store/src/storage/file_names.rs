@@ -25,6 +25,8 @@ pub const LOG_HEAD: &str = "log.head";
 pub const LOG_DROPPED: &str = "log.dropped";
 /// The database of the applied state.
 pub const STATE_DATABASE: &str = "state.db";
+/// The log index of a received snapshot that no comparison has confirmed yet.
+pub const STATE_COPIED: &str = "state.db.copied";
 /// Locked by the process that uses the directory.
 pub const LOCK: &str = "lock";
 /// Space that is given back when the disk is full.

@@ -835,6 +835,7 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         (
             "DigestReport",
             DigestReport {
+                is_copy: false,
                 round: 1,
                 outcome: Some(digest_report::Outcome::Digest(StateDigest::default())),
             }
