@@ -80,6 +80,24 @@ impl Problem {
         }
     }
 
+    /// Notes why Raft has ended. openraft keeps only the text of an error. Damage that a checkpoint
+    /// or a snapshot has met need not fail the next start, so it would end Raft again and again.
+    pub fn note_end(&self, reason: &str) {
+        const DAMAGE: [&str; 3] = [
+            "the file is damaged",
+            "disk image is malformed",
+            "constraint failed",
+        ];
+        let cause = reason
+            .split(". Nothing was changed")
+            .next()
+            .unwrap_or(reason);
+        if DAMAGE.iter().any(|words| cause.contains(words)) {
+            self.damage.lock().get_or_insert_with(|| cause.to_owned());
+        }
+        self.set(Some(reason.to_owned()));
+    }
+
     /// Notes damage that a read has met. The node keeps serving the undamaged data, and reports the
     /// damage.
     fn note_damage(&self, error: &StateError) {

@@ -146,7 +146,7 @@ impl RaftKeeper {
     async fn run_again(&self, reason: String) -> Result<(), StartError> {
         let replica = &self.replica;
         tracing::error!(%reason, "raft ended; reads go on from what is there, and it is started again when the disk works");
-        replica.problem().set(Some(reason.clone()));
+        replica.problem().note_end(&reason);
         let mut told = reason;
         replica.stop().await;
         while let Err(error) = self.role.restart_raft().await {

@@ -55,6 +55,7 @@ impl Scanner {
             scanner.lead();
             scanner.take_verdict();
             scanner.take_part().await;
+            scanner.check_alone().await;
         }
     }
 
@@ -161,6 +162,28 @@ impl Scanner {
         };
         own.finish(round, outcome);
         Some(())
+    }
+
+    /// Checks the pages without a round: after the start of the process, and when no round has come
+    /// for long. A member that cannot catch up reaches the index of no round.
+    async fn check_alone(&mut self) {
+        let replica = Arc::clone(&self.replica);
+        let is_due = self.bytes == 0
+            || runtime::now() - self.since >= interval(Urgency::Late, self.bytes) * 2;
+        if !is_due || replica.raft().is_none() || replica.problem().is_full() {
+            return;
+        }
+        let (databases, instance) = (replica.databases().clone(), replica.on_probation());
+        let checked = runtime::blocking(move || databases.check_pages(&LAYOUT)).await;
+        (self.since, self.bytes) = (
+            runtime::now(),
+            *checked.as_ref().unwrap_or(&self.bytes.max(1)),
+        );
+        if let Err(error) = checked
+            && replica.on_probation() == instance
+        {
+            self.report(replica.highest_index(), &error.into());
+        }
     }
 
     /// Reads the rows of the view, then all pages of the state, and then the log.

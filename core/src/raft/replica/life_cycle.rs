@@ -38,6 +38,8 @@ impl Replica {
             unmoved,
         } = OpenStores::open(&self.databases, stores, node).await?;
         let skips_revisions = self.dropped.note(&log)?;
+        let term = log.vote().map_or(0, |vote| vote.leader_id.term);
+        self.opened_term.store(term, Ordering::SeqCst);
         self.copy_mark.load();
         state.show_auth(self.auth.clone());
         let state = Arc::new(Mutex::new(state));

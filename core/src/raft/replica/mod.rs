@@ -77,6 +77,8 @@ pub struct Replica {
     reached: AtomicU64,
     /// The revision of that state.
     reached_revision: AtomicI64,
+    /// The term of the vote that the log had when it was last opened.
+    opened_term: AtomicU64,
     /// Set when an instance has ended, and SQLite lacks entries that a client may have seen.
     uncommitted: AtomicBool,
     /// Why the node takes no writes.
@@ -105,6 +107,7 @@ impl Replica {
             readers: Mutex::new(None),
             turns: AtomicU64::new(0),
             proved: AtomicU64::new(1),
+            opened_term: AtomicU64::new(0),
             reached: AtomicU64::new(0),
             reached_revision: AtomicI64::new(1),
             uncommitted: AtomicBool::new(false),
@@ -333,7 +336,7 @@ impl Replica {
             .unwrap_or(0)
     }
 
-    /// The term of the vote on the disk, or 0 while Raft does not run. A later term in memory is
+    /// The term of the vote on the disk, or of an earlier one. A later term in memory is
     /// lost if its write fails, and the cluster may never get there.
     #[must_use]
     pub fn durable_term(&self) -> u64 {
@@ -341,6 +344,7 @@ impl Replica {
         self.instance
             .with(|instance| term(&instance.raft))
             .unwrap_or(0)
+            .max(self.opened_term.load(Ordering::SeqCst))
     }
 
     /// The membership that Raft uses, which may not be committed.
