@@ -263,12 +263,8 @@ fn copy_of_a_wrong_state_overrules_nobody<E: Engine>() {
             (told(cluster, "installed"), told(cluster, "files set aside")),
             (1, 0)
         );
-        assert!(
-            cluster
-                .status_text()
-                .unwrap()
-                .contains("Nothing is discarded")
-        );
+        let status = cluster.status_text().unwrap();
+        assert!(status.contains("Nothing is discarded"), "{status}");
         assert!(!is_highly_available(cluster));
     });
 }
