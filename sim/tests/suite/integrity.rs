@@ -263,7 +263,8 @@ fn copy_of_a_wrong_state_overrules_nobody<E: Engine>() {
             (told(cluster, "installed"), told(cluster, "files set aside")),
             (1, 0)
         );
-        let status = cluster.status_text().unwrap();
+        let status = cluster.with_node(wrong, |node| async move { node.status_text() });
+        let status = status.unwrap().unwrap();
         assert!(status.contains("Nothing is discarded"), "{status}");
         assert!(!is_highly_available(cluster));
     });
