@@ -50,6 +50,7 @@ const FILES: &[(&str, &str)] = files![
     "rot",
     "repairs",
     "clones",
+    "broken-disk",
     "amnesia",
     "recovery",
     "restore",
