@@ -164,6 +164,8 @@ pub struct SqlRequest {
     pub stale: bool,
     #[prost(string, tag = "5")]
     pub transaction_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "60")]
+    pub rest: ::prost::alloc::string::String,
     #[prost(oneof = "sql_request::Caller", tags = "1, 2")]
     pub caller: ::core::option::Option<sql_request::Caller>,
 }
@@ -183,6 +185,8 @@ pub struct SqlReply {
     pub status: u32,
     #[prost(bytes = "bytes", tag = "2")]
     pub body: ::prost::bytes::Bytes,
+    #[prost(string, tag = "60")]
+    pub rest: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManageSqlRequest {
@@ -192,6 +196,10 @@ pub struct ManageSqlRequest {
     pub database: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub path: ::prost::alloc::string::String,
+    #[prost(string, tag = "40")]
+    pub token: ::prost::alloc::string::String,
+    #[prost(bool, tag = "41")]
+    pub read_only: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -237,6 +245,8 @@ pub enum SqlTask {
     Token = 3,
     Export = 4,
     Import = 5,
+    ListTokens = 6,
+    Revoke = 7,
 }
 impl SqlTask {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -251,6 +261,8 @@ impl SqlTask {
             Self::Token => "SQL_TASK_TOKEN",
             Self::Export => "SQL_TASK_EXPORT",
             Self::Import => "SQL_TASK_IMPORT",
+            Self::ListTokens => "SQL_TASK_LIST_TOKENS",
+            Self::Revoke => "SQL_TASK_REVOKE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -262,6 +274,8 @@ impl SqlTask {
             "SQL_TASK_TOKEN" => Some(Self::Token),
             "SQL_TASK_EXPORT" => Some(Self::Export),
             "SQL_TASK_IMPORT" => Some(Self::Import),
+            "SQL_TASK_LIST_TOKENS" => Some(Self::ListTokens),
+            "SQL_TASK_REVOKE" => Some(Self::Revoke),
             _ => None,
         }
     }

@@ -651,7 +651,7 @@ pub mod kubernetes_change {
 pub struct SqlCommand {
     #[prost(string, tag = "1")]
     pub database: ::prost::alloc::string::String,
-    #[prost(oneof = "sql_command::Action", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "sql_command::Action", tags = "2, 3, 4, 5, 6, 40")]
     pub action: ::core::option::Option<sql_command::Action>,
 }
 /// Nested message and enum types in `SqlCommand`.
@@ -668,10 +668,21 @@ pub mod sql_command {
         TokenHash(::prost::bytes::Bytes),
         #[prost(message, tag = "6")]
         Sweep(super::SqlNothing),
+        #[prost(message, tag = "40")]
+        Token(super::SqlToken),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SqlNothing {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlToken {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub hash: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub read_only: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SqlCreate {
     #[prost(fixed64, tag = "1")]
@@ -705,7 +716,7 @@ pub struct SqlPatch {
     #[prost(fixed32, tag = "3")]
     pub checksum: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SqlDatabase {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -721,6 +732,8 @@ pub struct SqlDatabase {
     pub pages: u32,
     #[prost(message, optional, tag = "7")]
     pub staged: ::core::option::Option<SqlStaged>,
+    #[prost(message, repeated, tag = "40")]
+    pub tokens: ::prost::alloc::vec::Vec<SqlToken>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SqlStaged {

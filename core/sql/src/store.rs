@@ -11,10 +11,11 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_base::proto::store::sql_command::Action;
-use quorate_base::proto::store::{LogId, SqlChange, SqlCommand, SqlDatabase, SqlStaged};
+use quorate_base::proto::store::{LogId, SqlChange, SqlCommand, SqlDatabase, SqlStaged, SqlToken};
 use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
+use crate::Mode;
 use crate::pages::{PAGE_BYTES, zeros};
 use crate::patch::{self, PART_PAGES};
 
@@ -50,6 +51,10 @@ macro_rules! tables {
 
 /// The most obsolete pages that one command deletes. It is more than a command adds.
 pub const SWEEP_PAGES: u32 = 512;
+/// The most tokens of a database.
+pub const MOST_TOKENS: usize = 32;
+/// The name of the token that a new database has.
+pub const FIRST_TOKEN: &str = "main";
 /// The most databases, whatever the settings of a node say.
 pub const MOST_DATABASES: usize = 256;
 /// The bytes that a page takes in the tables: an overflow page, and its share of a leaf.
@@ -76,6 +81,28 @@ type Applied = rusqlite::Result<Result<(), Refusal>>;
 pub fn is_name(name: &str) -> bool {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
     (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+/// All tokens of a database, oldest first.
+pub fn tokens(database: &SqlDatabase) -> impl Iterator<Item = SqlToken> {
+    let first = (!database.token_hash.is_empty()).then(|| SqlToken {
+        name: FIRST_TOKEN.to_owned(),
+        hash: database.token_hash.clone(),
+        read_only: false,
+    });
+    first.into_iter().chain(database.tokens.iter().cloned())
+}
+
+/// What the token with this SHA-256 may do. `None` if it does not open the database.
+#[must_use]
+pub fn access(database: &SqlDatabase, hash: &[u8]) -> Option<Mode> {
+    // The time of this comparison tells only about a hash, which opens nothing.
+    let token = tokens(database).find(|token| token.hash == hash)?;
+    Some(if token.read_only {
+        Mode::Read
+    } else {
+        Mode::Write
+    })
 }
 
 fn decode(row: &Row<'_>) -> rusqlite::Result<SqlDatabase> {
@@ -169,12 +196,37 @@ pub fn apply(store: &Connection, at: LogId, command: &SqlCommand, horizon: u64) 
             found.token_hash = hash.clone();
             save(store, &found)?;
         }
+        (Some(Action::Token(token)), Some(found)) if is_hash(&token.hash) => {
+            return set_token(store, at, found, token);
+        }
         (Some(Action::Change(part)), Some(found)) => return change(store, at, found, part),
-        (Some(Action::TokenHash(_)) | None, _) => {
+        (Some(Action::TokenHash(_) | Action::Token(_)) | None, _) => {
             return Ok(Err(Refusal::Malformed("no command about SQL")));
         }
     }
     Ok(Ok(()))
+}
+
+/// Adds, replaces or revokes a token. The end of a token is also a change without pages. So every
+/// change in flight is outdated, and none commits by a right that was taken away.
+fn set_token(store: &Connection, at: LogId, mut database: SqlDatabase, new: &SqlToken) -> Applied {
+    let (ended, mut kept): (Vec<_>, Vec<_>) = tokens(&database).partition(|it| it.name == new.name);
+    kept.extend((!new.hash.is_empty()).then(|| new.clone()));
+    if !is_name(&new.name) || kept.len() > MOST_TOKENS {
+        return Ok(Err(Refusal::Malformed("an impossible token")));
+    }
+    (database.token_hash, database.tokens) = (Bytes::new(), kept);
+    if ended.is_empty() {
+        return save(store, &database).map(Ok);
+    }
+    let empty = SqlChange {
+        database_id: database.id,
+        base: database.version,
+        id: at.index,
+        pages: database.pages,
+        ..SqlChange::default()
+    };
+    change(store, at, database, &empty)
 }
 
 fn save(store: &Connection, database: &SqlDatabase) -> rusqlite::Result<()> {

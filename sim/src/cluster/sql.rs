@@ -154,6 +154,7 @@ impl<E: Engine> Cluster<'_, E> {
             task: task.into(),
             database: name.to_owned(),
             path: IMPORTED.to_owned(),
+            ..ManageSqlRequest::default()
         };
         let (schema, dialer) = (schema.to_owned(), self.dialer());
         let created = self.with_node(leader, |node| async move {
@@ -227,13 +228,16 @@ pub(super) fn config(host: HostId, settings: &Settings) -> SqlConfig {
     config
 }
 
-/// The name of each database, with its token's hash and a digest of its pages.
+/// The name of each database, with a digest of its tokens and its pages.
 pub(super) fn contents(readers: &Arc<Readers>) -> Option<Vec<(String, String)>> {
     let all = readers.with(|it| store::databases(it.connection()).map_err(StateError::from));
     let mut contents = Vec::new();
     for database in all.ok()? {
         let view = SqlView::open(readers, &database.name).ok()??;
         let mut digest = Digest::of(&database.token_hash);
+        for token in &database.tokens {
+            digest.update(&token.hash);
+        }
         for number in 1..=view.count() {
             digest.update(&view.page(number).ok()?);
         }

@@ -88,8 +88,10 @@ impl SqlListener {
         match stale.unwrap_or(head.uri.path()) {
             // Clients find the versions of the protocol in this way.
             "/v2" | "/v3" if head.method == Method::GET => {
-                let body = Bytes::new();
-                return Ok(SqlReply { status: 200, body });
+                return Ok(SqlReply {
+                    status: 200,
+                    ..SqlReply::default()
+                });
             }
             "/v2/pipeline" | "/v3/pipeline" | "/v3/cursor" if is_post => {}
             _ => {
@@ -132,6 +134,7 @@ impl SqlListener {
             body,
             stale: stale.is_some(),
             transaction_id: id.to_owned(),
+            ..SqlRequest::default()
         };
         let reply = self.service.route(request).await;
         if reply.status == 200 {

@@ -10,7 +10,7 @@ use super::engine::Engine;
 use super::streams::random_text;
 use crate::proto::admin::{ManageSqlRequest, SqlTask};
 use crate::proto::store::sql_command::Action;
-use crate::proto::store::{SqlCreate, SqlDatabase, SqlNothing};
+use crate::proto::store::{SqlCreate, SqlDatabase, SqlNothing, SqlToken};
 use crate::runtime;
 use crate::sql::file::{self, Import};
 use crate::sql::{PAGE_BYTES, SqlError, store};
@@ -37,7 +37,21 @@ pub(super) async fn manage(
             create(&engine, name, hash).await?;
             Ok(token)
         }
-        SqlTask::Token => renew(&engine, name).await,
+        SqlTask::Token => {
+            let (token, hash) = token(name);
+            set_token(&engine, &request, hash).await?;
+            Ok(token)
+        }
+        SqlTask::Revoke => {
+            set_token(&engine, &request, Bytes::new()).await?;
+            Ok(format!("the token {} of {name} is revoked", request.token))
+        }
+        SqlTask::ListTokens => {
+            let line = |it: SqlToken| it.name + if it.read_only { "\tread" } else { "\twrite" };
+            let view = find(&engine, name).await?;
+            let lines: Vec<_> = store::tokens(view.database()).map(line).collect();
+            Ok(lines.join("\n"))
+        }
         SqlTask::Remove => {
             let pages = find(&engine, name).await?.database().pages;
             remove(&engine, name, pages).await?;
@@ -61,7 +75,9 @@ pub(super) async fn manage(
                     Err(_) => SqlError::unavailable(format!("{error}. Drop {name}, and try again")),
                 });
             }
-            renew(&engine, name).await
+            let (token, hash) = token(name);
+            engine.propose(name, Action::TokenHash(hash)).await?;
+            Ok(token)
         }
     }
 }
@@ -86,17 +102,47 @@ fn token(name: &str) -> (String, Bytes) {
     (token, hash)
 }
 
-async fn renew(engine: &Engine, name: &str) -> Result<String, SqlError> {
-    let (token, hash) = token(name);
-    engine.propose(name, Action::TokenHash(hash)).await?;
-    Ok(token)
+/// Gives the token that `request` names a new hash. An empty hash revokes the token.
+async fn set_token(
+    engine: &Engine,
+    request: &ManageSqlRequest,
+    hash: Bytes,
+) -> Result<(), SqlError> {
+    let (name, read_only) = (request.token.clone(), request.read_only);
+    check_name("token", &name)?;
+    let database = find(engine, &request.database).await?.database().clone();
+    let refused = |why: &str| Err(SqlError::fatal("REFUSED", why));
+    let old = store::tokens(&database).find(|token| token.name == name);
+    match old {
+        None if hash.is_empty() => refused("the database has no token of this name"),
+        None if store::tokens(&database).count() >= store::MOST_TOKENS => {
+            refused("the database has too many tokens: revoke one")
+        }
+        // A forgotten flag must not let a reader write, nor a forgotten name stop the writers.
+        Some(old) if !hash.is_empty() && old.read_only != read_only => {
+            refused("the token of this name has other rights: take another name, or revoke it")
+        }
+        _ => {
+            let token = SqlToken {
+                name,
+                hash,
+                read_only,
+            };
+            engine.propose(&database.name, Action::Token(token)).await
+        }
+    }
+}
+
+fn check_name(kind: &str, name: &str) -> Result<(), SqlError> {
+    if store::is_name(name) {
+        return Ok(());
+    }
+    let why = format!("a {kind}'s name has 1 to 63 lower-case letters, digits, '-' and '_'");
+    Err(SqlError::fatal("REFUSED", why))
 }
 
 async fn create(engine: &Engine, name: &str, token_hash: Bytes) -> Result<(), SqlError> {
-    if !store::is_name(name) {
-        let why = "a database's name has 1 to 63 lower-case letters, digits, '-' and '_'";
-        return Err(SqlError::fatal("REFUSED", why));
-    }
+    check_name("database", name)?;
     if list(engine).await?.len() >= engine.limits.databases {
         let why = "there are too many databases: see --sql-max-databases";
         return Err(SqlError::fatal("REFUSED", why));

@@ -26,7 +26,7 @@ use crate::proto::store::SqlDatabase;
 use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
-use crate::sql::{Limits, SqlError};
+use crate::sql::{Limits, SqlError, store};
 use crate::state::SqlView;
 use crate::transport::{Holder, Pool, was_not_sent};
 
@@ -63,7 +63,11 @@ pub(super) fn refusal(error: &SqlError) -> SqlReply {
         _ => 400,
     };
     let body = json_line(error).into();
-    SqlReply { status, body }
+    SqlReply {
+        status,
+        body,
+        ..SqlReply::default()
+    }
 }
 
 pub(super) fn overloaded() -> SqlError {
@@ -165,7 +169,11 @@ impl SqlService {
     pub(crate) async fn serve(&self, request: SqlRequest) -> SqlReply {
         self.requests.increment();
         match Box::pin(self.respond(request)).await {
-            Ok(body) => SqlReply { status: 200, body },
+            Ok(body) => SqlReply {
+                status: 200,
+                body,
+                ..SqlReply::default()
+            },
             Err(error) => {
                 self.failures.increment();
                 refusal(&error)
@@ -237,9 +245,8 @@ impl SqlService {
             Caller::Token(token) => {
                 let (name, _) = token.split_once('.').ok_or_else(unauthorized)?;
                 let view = self.engine.view(name).await?;
-                // The time of this comparison tells only about a hash, which opens nothing.
                 let hash = Sha256::digest(token);
-                view.filter(|view| view.database().token_hash[..] == hash[..])
+                view.filter(|view| store::access(view.database(), &hash).is_some())
                     .ok_or_else(unauthorized)
             }
         }

@@ -4,13 +4,14 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::error::StateError;
+use crate::proto::store::sql_command::Action;
 use crate::proto::store::{Command, LogId, Target, command::Body};
 
 /// Layout of the envelope.
 pub const FORMAT: u32 = 1;
 
 /// The newest kind of command that this version understands.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// Puts a command into its envelope.
 #[must_use]
@@ -23,6 +24,7 @@ pub fn command(body: Body) -> Command {
         format: FORMAT,
         feature_level: match &body {
             Body::KubernetesChange(_) => super::kubernetes::FEATURE_LEVEL,
+            Body::Sql(sql) if matches!(sql.action, Some(Action::Token(_))) => 5,
             Body::Sql(_) => 3,
             Body::SkipRevisions(_) => 4,
             _ if is_of_level_2 => 2,

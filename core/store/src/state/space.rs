@@ -39,7 +39,9 @@ pub(super) fn adds(body: &Body) -> bool {
         Body::Txn(txn) => !operations(txn).all(only_deletes),
         Body::Sql(sql) => match sql.action {
             Some(Action::Create(_) | Action::Change(_)) | None => true,
-            Some(Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_)) => false,
+            Some(
+                Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_) | Action::Token(_),
+            ) => false,
         },
         Body::Compact(_)
         | Body::DeleteRange(_)

@@ -10,7 +10,7 @@ use quorate_base::proto::store::snapshot_chunk::Content;
 use quorate_base::proto::store::sql_command::Action;
 use quorate_base::proto::store::{
     SnapshotChunk, SqlChange, SqlCommand, SqlCreate, SqlDatabase, SqlNothing, SqlPage, SqlPatch,
-    SqlPiece, SqlStaged,
+    SqlPiece, SqlStaged, SqlToken,
 };
 use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::{Limits, Mode, Session, patch};
@@ -36,6 +36,11 @@ pub(super) fn messages() -> Vec<(&'static str, Vec<u8>)> {
             checksum: 7,
         }],
     };
+    let token = SqlToken {
+        name: "t".into(),
+        hash: hash(),
+        read_only: true,
+    };
     let actions = [
         (
             "Create",
@@ -48,12 +53,14 @@ pub(super) fn messages() -> Vec<(&'static str, Vec<u8>)> {
         ("Change", Action::Change(change)),
         ("TokenHash", Action::TokenHash(hash())),
         ("Sweep", Action::Sweep(SqlNothing {})),
+        ("Token", Action::Token(token.clone())),
     ];
     let piece = SqlPiece {
         databases: vec![SqlDatabase {
             name: "d".into(),
             id: 1,
             token_hash: hash(),
+            tokens: vec![token],
             version: 2,
             change_id: 3,
             pages: 4,

@@ -97,7 +97,7 @@ impl Visit {
         let request = ManageSqlRequest {
             task: task.into(),
             database: name.to_owned(),
-            path: String::new(),
+            ..ManageSqlRequest::default()
         };
         let result = match runtime::timeout(TIMEOUT, node.manage_sql(request)).await {
             Ok(Ok(done)) => Ok(done.text),

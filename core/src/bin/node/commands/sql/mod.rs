@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate::proto::admin::{ManageSqlRequest, SqlTask};
+use quorate::sql::store::FIRST_TOKEN;
 
 use crate::commands::admin::client::call;
 use crate::commands::admin::cluster::Target;
@@ -28,8 +29,27 @@ pub(crate) enum Command {
     List(Target),
     /// Delete a database for good.
     Drop(Database),
-    /// Print a new token of a database. The old one ends at once.
-    Token(Database),
+    /// Print a new token of a database. An old one of the same name ends at once.
+    Token {
+        #[command(flatten)]
+        database: Database,
+        /// The name of the token. A database has up to 32 tokens.
+        #[arg(value_name = "NAME", default_value = FIRST_TOKEN)]
+        token: String,
+        /// The token may only read.
+        #[arg(long)]
+        read_only: bool,
+    },
+    /// Print the name and the right of each token of a database.
+    Tokens(Database),
+    /// End a token of a database.
+    Revoke {
+        #[command(flatten)]
+        database: Database,
+        /// The name of the token.
+        #[arg(value_name = "NAME")]
+        token: String,
+    },
     /// Write a database to a new, plain SQLite file. The node's process writes it.
     Export(Transfer),
     /// Create a database from a SQLite file, and print its token. The node's process reads it.
@@ -58,12 +78,25 @@ pub(crate) struct Transfer {
 }
 
 pub(crate) fn run(command: &Command) -> Result<(), Failure> {
+    let mut request = ManageSqlRequest::default();
     let (task, database, file) = match command {
         Command::Shell(arguments) => return shell::run(arguments),
-        Command::List(target) => return manage(target, ManageSqlRequest::default()),
+        Command::List(target) => return manage(target, request),
         Command::Create(database) => (SqlTask::Create, database, None),
         Command::Drop(database) => (SqlTask::Remove, database, None),
-        Command::Token(database) => (SqlTask::Token, database, None),
+        Command::Token {
+            database,
+            token,
+            read_only,
+        } => {
+            (request.token, request.read_only) = (token.clone(), *read_only);
+            (SqlTask::Token, database, None)
+        }
+        Command::Tokens(database) => (SqlTask::ListTokens, database, None),
+        Command::Revoke { database, token } => {
+            request.token.clone_from(token);
+            (SqlTask::Revoke, database, None)
+        }
         Command::Export(it) => (SqlTask::Export, &it.database, Some(it.file.as_path())),
         Command::Import(it) => (SqlTask::Import, &it.database, Some(it.file.as_path())),
     };
@@ -71,6 +104,7 @@ pub(crate) fn run(command: &Command) -> Result<(), Failure> {
         task: task.into(),
         database: database.name.clone(),
         path: file.map(absolute).transpose()?.unwrap_or_default(),
+        ..request
     };
     manage(&database.target, request)?;
     match (task, file) {

@@ -154,7 +154,7 @@ impl Shell<'_> {
                 .to_string()
                 .into(),
             stale: self.arguments.stale,
-            transaction_id: String::new(),
+            ..SqlRequest::default()
         };
         let reply = call(&database.target.data_dir, async |node| {
             let mut node = node.max_decoding_message_size(8 << 20);
