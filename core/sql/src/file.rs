@@ -11,7 +11,7 @@ use quorate_runtime::{Disk, File, Found, Open};
 use crate::error::SqlError;
 use crate::hrana::{Statement, Value};
 use crate::limits::Limits;
-use crate::pages::{PAGE_BYTES, Pages, zeros};
+use crate::pages::{PAGE_BYTES, Pages, offset, zeros};
 use crate::patch::{self, PART_PAGES};
 use crate::session::{Mode, Session};
 
@@ -22,10 +22,6 @@ const JOURNAL_KIND: std::ops::Range<usize> = 18..20;
 
 fn unusable(why: impl Display) -> SqlError {
     SqlError::new("FILE_UNUSABLE", format!("cannot use the file: {why}"))
-}
-
-fn offset(number: u32) -> u64 {
-    u64::from(number - 1) * PAGE_BYTES as u64
 }
 
 /// Writes `pages` to a new file, durably. After an error there is no file.

@@ -1,7 +1,7 @@
 //! The synchronous half of the SQL databases. `core/docs/sql.md` has the design and the guarantees.
 //!
 //! A database is a sequence of SQLite's pages. The leader runs statements on an overlay, which
-//! keeps all writes in memory. The log carries the changed bytes, and every node patches its pages.
+//! keeps all writes to itself. The log carries the changed bytes, and every node patches its pages.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -13,6 +13,8 @@
 //! | `integrity` | whether stored pages make a database |
 //! | `file` | a database as a plain SQLite file |
 //! | `overlay`, `vfs` | the files that SQLite sees, and the functions by which it sees them |
+//! | `buffer`, `spill` | one such file, and its pages on the disk |
+//! | `scratch` | the disk space for temporary files |
 //! | `session` | one client's connection |
 //! | `authorizer`, `limits` | what a client may do, and how much |
 //! | `heap` | bounds the memory of a session |
@@ -21,6 +23,7 @@
 //! | `error` | errors for clients |
 
 mod authorizer;
+mod buffer;
 mod dump;
 mod error;
 pub mod file;
@@ -32,8 +35,10 @@ mod overlay;
 mod pages;
 pub mod patch;
 mod pins;
+mod scratch;
 pub mod script;
 mod session;
+mod spill;
 pub mod store;
 mod vfs;
 
@@ -44,4 +49,5 @@ pub use integrity::first_flaw;
 pub use limits::Limits;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
 pub use pins::{Pin, Pins};
+pub use scratch::{SCRATCH_FILE, Scratch, Share};
 pub use session::{Interrupter, Mode, Session};

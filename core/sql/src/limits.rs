@@ -12,7 +12,7 @@ pub struct Limits {
     pub databases: usize,
     /// The largest database, in bytes.
     pub database_bytes: u64,
-    /// The most bytes of pages that one transaction changes. They stay in the leader's memory.
+    /// The most bytes of pages that one transaction changes.
     pub transaction_bytes: u64,
     /// The most steps of SQLite's virtual machine in one statement. A count is the same in every
     /// run of a simulation, and a time would not be.
@@ -28,7 +28,7 @@ impl Default for Limits {
         Self {
             databases: 16,
             database_bytes: 1 << 30,
-            transaction_bytes: 16 << 20,
+            transaction_bytes: 64 << 30,
             steps: 100_000_000,
             idle: Duration::from_secs(5),
             transaction_time: Duration::from_secs(30),
@@ -43,8 +43,9 @@ impl Limits {
         u32::try_from(self.database_bytes / PAGE_BYTES as u64).unwrap_or(u32::MAX)
     }
 
-    /// The most bytes in the journals and temporary files of one session.
+    /// The most bytes in the temporary files of one database. A statement that changes all of it
+    /// needs a layer, two journals and room for sorting.
     pub(crate) fn scratch_bytes(&self) -> u64 {
-        self.transaction_bytes.saturating_mul(3).max(16 << 20)
+        self.database_bytes.saturating_mul(5).max(64 << 20)
     }
 }

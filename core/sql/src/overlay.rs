@@ -1,23 +1,28 @@
-//! The files that a session's SQLite sees. All of them are in memory or read from a base.
+//! The files that a session's SQLite sees.
 //!
-//! SQLite runs with a rollback journal and believes that it commits to a file. Its writes go into a
-//! [`Layer`]. Journals and temporary files are *scratch* files, which share one budget.
+//! SQLite runs with a rollback journal and believes that it commits to a file. Its writes become a
+//! [`Layer`]. Journals and temporary files are *scratch* files. All files of a session share a
+//! little memory, and the rest of them goes to the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use quorate_runtime::limit;
 
+use crate::buffer::Buffer;
 use crate::error::SqlError;
 use crate::limits::Limits;
-use crate::pages::{Layer, PAGE_BYTES, Pages};
+use crate::pages::{Layer, PAGE_BYTES, Pages, zeros};
+use crate::scratch::{Share, no_room};
 
 /// Where the first page has the counter that each commit raises. SQLite keeps its page cache
 /// between transactions while the counter stays the same.
 const CHANGE_COUNTER: std::ops::Range<usize> = 24..28;
 
-/// The most bytes of scratch files between transactions.
-const TEMPORARY_BYTES: u64 = 1 << 20;
+/// The most pages that the files of a session have in memory.
+const MEMORY_PAGES: usize = 512;
+/// The same for a writer that gets no room on the disk. With these 32 MiB it can still delete.
+const RESERVE_PAGES: usize = 8192;
 
 /// Names an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +37,14 @@ pub(crate) struct Overlay {
     /// `None` between transactions.
     base: Option<Arc<dyn Pages>>,
     may_write: bool,
-    layer: Layer,
-    scratch: BTreeMap<u64, Vec<u8>>,
+    /// Has each page that the database has gained.
+    database: Buffer,
+    /// The bytes of the different pages that were written to `database`.
+    changed: u64,
+    scratch: BTreeMap<u64, Buffer>,
+    share: Option<Share>,
+    /// The pages that were in memory when the disk last refused them, or 0.
+    refused: usize,
     opened: u64,
     /// The first failure of a file. SQLite's own error would not say why.
     pub(crate) failure: Option<SqlError>,
@@ -58,12 +69,15 @@ fn pages_before(offset: u64) -> Result<u32, SqlError> {
 }
 
 impl Overlay {
-    pub(crate) fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits, share: Option<Share>) -> Self {
         Self {
             limits,
             base: None,
             may_write: false,
-            layer: Layer::default(),
+            database: Buffer::default(),
+            changed: 0,
+            share,
+            refused: 0,
             scratch: BTreeMap::new(),
             opened: 0,
             failure: None,
@@ -72,7 +86,8 @@ impl Overlay {
 
     /// Shows `base` as the database. SQLite must not be inside a transaction.
     pub(crate) fn begin(&mut self, base: Arc<dyn Pages>, may_write: bool) {
-        self.layer = Layer::over(base.count());
+        (self.database, self.changed, self.refused) = (Buffer::default(), 0, 0);
+        self.database.length = u64::from(base.count()) * PAGE_BYTES as u64;
         self.base = Some(base);
         self.may_write = may_write;
     }
@@ -83,24 +98,30 @@ impl Overlay {
 
     /// Whether SQLite has committed since [`Self::begin`]. A rollback may leave pages behind too.
     pub(crate) fn has_commit(&self) -> Result<bool, SqlError> {
-        let (Some(base), Some(first)) = (&self.base, self.layer.pages.get(&1)) else {
+        self.has_changed(CHANGE_COUNTER)
+    }
+
+    /// Whether these four bytes of the header differ from those of the base.
+    fn has_changed(&self, field: std::ops::Range<usize>) -> Result<bool, SqlError> {
+        let Some(base) = self.base.as_ref().filter(|_| self.database.has(1)) else {
             return Ok(false);
         };
-        Ok(base.count() == 0 || base.page(1)?[CHANGE_COUNTER] != first[CHANGE_COUNTER])
+        let mut new = [0; 4];
+        self.database.read(field.start as u64, &mut new)?;
+        Ok(base.count() == 0 || base.page(1)?[field] != new)
     }
 
     /// Lets go of the base, and returns what SQLite has committed on it.
     pub(crate) fn end(&mut self) -> Result<Option<Layer>, SqlError> {
-        // The journals are closed, so these bytes are those of temporary tables.
-        if self.scratch_bytes() > TEMPORARY_BYTES {
-            return Err(too_large(
-                "the temporary tables of the stream are too large",
-            ));
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone().into_fatal());
         }
         let has_commit = self.has_commit()?;
-        (self.base, self.may_write) = (None, false);
-        let layer = std::mem::take(&mut self.layer);
-        Ok(has_commit.then_some(layer))
+        (self.base, self.may_write, self.refused) = (None, false, 0);
+        let database = std::mem::take(&mut self.database);
+        // Temporary tables must not keep the reserve of a writer.
+        self.make_room()?;
+        Ok(has_commit.then(|| database.into_layer()))
     }
 
     /// Lets go of the base in the middle of a statement. Later reads fail.
@@ -121,8 +142,8 @@ impl Overlay {
 
     pub(crate) fn length(&self, file: Handle) -> u64 {
         match file {
-            Handle::Database => u64::from(self.layer.count) * PAGE_BYTES as u64,
-            Handle::Scratch(number) => self.scratch.get(&number).map_or(0, Vec::len) as u64,
+            Handle::Database => self.database.length,
+            Handle::Scratch(number) => self.scratch.get(&number).map_or(0, |it| it.length),
         }
     }
 
@@ -134,26 +155,23 @@ impl Overlay {
         offset: u64,
         out: &mut [u8],
     ) -> Result<usize, SqlError> {
-        if offset >= self.length(file) {
-            return Ok(0);
-        }
-        let page;
-        let (source, start) = match file {
-            Handle::Scratch(number) => (&self.scratch[&number][..], offset),
-            Handle::Database => {
-                let start = offset % PAGE_BYTES as u64;
-                let number = pages_before(offset - start)? + 1;
-                page = match (self.layer.pages.get(&number), &self.base) {
-                    (Some(page), _) => page.clone(),
-                    (None, Some(base)) => base.page(number)?,
-                    (None, None) => return Err(impossible("a read outside a transaction")),
-                };
-                (&page[..], start)
+        let length = self
+            .length(file)
+            .saturating_sub(offset)
+            .min(out.len() as u64) as usize;
+        let (out, start) = (&mut out[..length], offset % PAGE_BYTES as u64);
+        let number = pages_before(offset - start)? + 1;
+        match (file, &self.base) {
+            _ if length == 0 => {}
+            (Handle::Scratch(name), _) => self.scratch[&name].read(offset, out)?,
+            _ if self.database.has(number) => self.database.read(offset, out)?,
+            (Handle::Database, Some(base)) => {
+                let page = base.page(number)?;
+                let bytes = page.get(start as usize..start as usize + length);
+                out.copy_from_slice(bytes.ok_or_else(|| impossible("a read across pages"))?);
             }
-        };
-        let source = source.get(start as usize..).unwrap_or_default();
-        let length = source.len().min(out.len());
-        out[..length].copy_from_slice(&source[..length]);
+            (Handle::Database, None) => return Err(impossible("a read outside a transaction")),
+        }
         Ok(length)
     }
 
@@ -163,61 +181,70 @@ impl Overlay {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), SqlError> {
-        let end = offset.saturating_add(bytes.len() as u64);
-        self.resize(file, end.max(self.length(file)))?;
         match file {
-            Handle::Scratch(number) => {
-                let content = self.scratch.entry(number).or_default();
-                content[offset as usize..end as usize].copy_from_slice(bytes);
-                Ok(())
+            Handle::Scratch(name) => {
+                self.scratch.entry(name).or_default().write(offset, bytes)?;
+                self.make_room()
             }
             Handle::Database if bytes.len() == PAGE_BYTES => {
-                let number = pages_before(end)?;
-                self.layer
-                    .pages
-                    .insert(number, Bytes::copy_from_slice(bytes));
-                self.check_transaction(0)
+                self.resize(file, offset.max(self.database.length))?;
+                self.write_page(offset, bytes)
             }
             Handle::Database => Err(impossible("the database has pages of another size")),
         }
     }
 
     pub(crate) fn resize(&mut self, file: Handle, length: u64) -> Result<(), SqlError> {
-        let growth = length.saturating_sub(self.length(file));
-        if let Handle::Scratch(number) = file {
-            if growth.saturating_add(self.scratch_bytes()) > self.limits.scratch_bytes() {
-                return Err(too_large(
-                    "the transaction needs too much temporary space: see --sql-max-transaction-mib",
-                ));
-            }
-            let content = self.scratch.entry(number).or_default();
-            content.resize(length as usize, 0);
-            return Ok(());
+        if let Handle::Scratch(name) = file {
+            return self.scratch.entry(name).or_default().resize(length);
         }
         if !self.may_write {
             return Err(SqlError::fatal("SQLITE_READONLY", "a read tried to write"));
         }
-        let count = pages_before(length)?;
-        if growth > 0 && count > self.limits.database_pages() {
+        pages_before(length)?;
+        while self.database.length < length {
+            self.write_page(self.database.length, &zeros())?;
+        }
+        self.database.resize(length)
+    }
+
+    fn write_page(&mut self, offset: u64, page: &[u8]) -> Result<(), SqlError> {
+        let number = pages_before(offset)? + 1;
+        if offset >= self.database.length && number > self.limits.database_pages() {
             return Err(too_large(
                 "the transaction makes the database too large: see --sql-max-database-mib",
             ));
         }
-        self.check_transaction(growth)?;
-        self.layer.resize(count);
-        Ok(())
-    }
-
-    fn scratch_bytes(&self) -> u64 {
-        self.scratch.values().map(|file| file.len() as u64).sum()
-    }
-
-    fn check_transaction(&self, growth: u64) -> Result<(), SqlError> {
-        if self.layer.bytes() + growth > self.limits.transaction_bytes {
+        self.changed += u64::from(!self.database.has(number)) * PAGE_BYTES as u64;
+        if self.changed > self.limits.transaction_bytes {
             return Err(too_large(
                 "the transaction changes too many pages: see --sql-max-transaction-mib",
             ));
         }
+        self.database.write(offset, page)?;
+        self.make_room()
+    }
+
+    fn files(&mut self) -> impl Iterator<Item = &mut Buffer> {
+        self.scratch.values_mut().chain([&mut self.database])
+    }
+
+    /// Moves the largest file to the disk if the files have too many pages in memory.
+    fn make_room(&mut self) -> Result<(), SqlError> {
+        let pages: usize = self.files().map(|file| file.memory_pages()).sum();
+        if pages <= self.refused + limit!("limit/sql.memory-pages", MEMORY_PAGES) {
+            return Ok(());
+        }
+        let share = self.share.clone();
+        let flushed = match (share, self.files().max_by_key(|file| file.memory_pages())) {
+            (Some(share), Some(largest)) => largest.flush(&share),
+            _ => Err(no_room()),
+        };
+        self.refused = match flushed {
+            Ok(()) => 0,
+            Err(_) if pages <= MEMORY_PAGES || (self.may_write && pages <= RESERVE_PAGES) => pages,
+            Err(error) => return Err(error),
+        };
         Ok(())
     }
 }

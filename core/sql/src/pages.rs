@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::SqlError;
+use crate::spill::Spill;
 
 /// The size of a page of every database. It is SQLite's default.
 pub const PAGE_BYTES: usize = 4096;
@@ -14,6 +15,11 @@ pub const PAGE_BYTES: usize = 4096;
 pub(crate) fn zeros() -> Bytes {
     static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
     Bytes::from_static(&ZEROS)
+}
+
+/// Where the page of this number begins in a file.
+pub(crate) fn offset(number: u32) -> u64 {
+    u64::from(number - 1) * PAGE_BYTES as u64
 }
 
 /// One state of a database. It never changes.
@@ -29,41 +35,51 @@ pub trait Pages: Send + Sync {
 }
 
 /// The pages that some transactions have written. It has each page that the database has gained.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Layer {
+    /// These hide the pages of the same numbers in `spills`.
     pub(crate) pages: BTreeMap<u32, Bytes>,
+    /// The newest is the last.
+    pub(crate) spills: Vec<Arc<Spill>>,
     /// The size of the database with this layer.
     pub(crate) count: u32,
 }
 
 impl Layer {
-    /// A layer without changes over a database of `count` pages.
-    pub(crate) fn over(count: u32) -> Self {
-        let pages = BTreeMap::new();
-        Self { pages, count }
-    }
-
-    /// The memory of the pages, in bytes.
+    /// The bytes of the pages, in memory and in temporary files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        (self.pages.len() * PAGE_BYTES) as u64
+        let spilled: usize = self.spills.iter().map(|it| it.checksums.len()).sum();
+        (self.pages.len() + spilled) as u64 * PAGE_BYTES as u64
     }
 
-    /// Adds a layer that was made on top of this one.
+    /// Adds a layer that was made on top of this one. This touches no file.
     pub fn absorb(&mut self, later: Self) {
+        self.pages.retain(|number, _| {
+            let mut spills = later.spills.iter();
+            *number <= later.count && !spills.any(|it| it.checksums.contains_key(number))
+        });
         self.pages.extend(later.pages);
+        self.spills.extend(later.spills);
         self.count = later.count;
-        self.pages.retain(|number, _| *number <= later.count);
     }
 
-    /// Truncates the database, or extends it with zeros.
-    pub(crate) fn resize(&mut self, count: u32) {
-        if count < self.count {
-            self.pages.retain(|number, _| *number <= count);
+    /// The page of this number, if the layer has it.
+    pub(crate) fn page(&self, number: u32) -> Result<Option<Bytes>, SqlError> {
+        if let Some(page) = self.pages.get(&number) {
+            return Ok(Some(page.clone()));
         }
-        let gained = (self.count..count).map(|before| (before + 1, zeros()));
-        self.pages.extend(gained);
-        self.count = count;
+        let mut spills = self.spills.iter().rev();
+        let page = spills.find_map(|spill| spill.read(number).transpose());
+        Ok(page.transpose()?.map(Bytes::from))
+    }
+
+    /// The number of the layer's first page behind the page `last`.
+    pub(crate) fn behind(&self, last: u32) -> Option<u32> {
+        let first = |spill: &Arc<Spill>| Some(*spill.checksums.range(last + 1..).next()?.0);
+        let in_memory = self.pages.range(last + 1..).next().map(|it| *it.0);
+        let next = self.spills.iter().filter_map(first).chain(in_memory).min();
+        next.filter(|number| *number <= self.count)
     }
 }
 
@@ -81,8 +97,8 @@ impl Pages for Stack {
     }
 
     fn page(&self, number: u32) -> Result<Bytes, SqlError> {
-        match self.layer.pages.get(&number) {
-            Some(page) => Ok(page.clone()),
+        match self.layer.page(number)? {
+            Some(page) => Ok(page),
             None => self.below.page(number),
         }
     }

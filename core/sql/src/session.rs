@@ -24,6 +24,7 @@ use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weigh
 use crate::limits::Limits;
 use crate::overlay::Overlay;
 use crate::pages::{Layer, Pages};
+use crate::scratch::Share;
 use crate::vfs::{self, OverlayVfs};
 use crate::{authorizer, script};
 
@@ -105,12 +106,24 @@ pub struct Session {
 }
 
 impl Session {
-    /// Opens a session, and reads the schema from `base`.
+    /// Opens a session without temporary files, for small jobs.
+    ///
+    /// # Errors
+    /// As [`Self::open_with`].
+    pub fn open(base: Arc<dyn Pages>, limits: Limits) -> Result<Self, SqlError> {
+        Self::open_with(base, limits, None)
+    }
+
+    /// Opens a session with temporary files in `share`, and reads the schema from `base`.
     ///
     /// # Errors
     /// When `base` cannot be read or is no database.
-    pub fn open(base: Arc<dyn Pages>, limits: Limits) -> Result<Self, SqlError> {
-        let mut overlay = Overlay::new(limits);
+    pub fn open_with(
+        base: Arc<dyn Pages>,
+        limits: Limits,
+        share: Option<Share>,
+    ) -> Result<Self, SqlError> {
+        let mut overlay = Overlay::new(limits, share);
         overlay.begin(base, false);
         let vfs = OverlayVfs::new(overlay);
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;

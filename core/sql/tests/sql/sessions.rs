@@ -132,7 +132,10 @@ fn a_statement_that_meets_the_limit_of_steps_never_commits() {
         let mut session = session(limits, Mode::Write);
         let sql = format!("INSERT INTO u VALUES (0){}", ", (0)".repeat(rows));
         if let Err(error) = run(&mut session, &sql) {
-            assert!(error.is_fatal || session.end() == Ok(None), "{rows} rows");
+            assert!(
+                error.is_fatal || session.end().unwrap().is_none(),
+                "{rows} rows"
+            );
             failures += 1;
         }
     }
@@ -239,18 +242,18 @@ fn a_script_is_cut_only_between_statements() {
 }
 
 #[test]
-fn temporary_tables_change_no_page_and_stay_small() {
+fn temporary_tables_change_no_page_and_stay_small_without_a_disk() {
     let mut session = session(Limits::default(), Mode::Write);
     let script = "CREATE TEMP TABLE kept (x);
         CREATE TEMP TRIGGER g AFTER INSERT ON kept WHEN new.x = 1 BEGIN INSERT INTO kept VALUES (2); END;
         INSERT INTO kept VALUES (1); SELECT sum(x) FROM kept";
     assert_eq!(run(&mut session, script).unwrap(), "3");
-    assert_eq!(session.end(), Ok(None));
+    assert!(session.end().unwrap().is_none());
 
     let mut session = self::session(Limits::default(), Mode::Write);
     run(
         &mut session,
-        &format!("CREATE TEMP TABLE t (x); {}", fill(1000)),
+        &format!("CREATE TEMP TABLE t (x); {}", fill(1500)),
     )
     .unwrap();
     assert!(session.end().unwrap_err().message.contains("temporary"));

@@ -9,7 +9,7 @@ use crate::proto::store::{SqlChange, SqlCommand};
 use crate::raft::proposer::ProposeError;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, fails};
-use crate::sql::{Limits, SqlError};
+use crate::sql::{Limits, Scratch, SqlError};
 use crate::state::reader_pool::Readers;
 use crate::state::{Rejection, Response, SqlView};
 use crate::transport::{Holder, Pool};
@@ -24,16 +24,18 @@ pub(super) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 pub(super) struct Engine {
     pub(super) replica: Arc<Replica>,
     pub(super) limits: Limits,
+    pub(super) scratch: Scratch,
     /// The transactions with changes that this node has committed.
     pub(super) commits: Counter,
     slots: Pool,
 }
 
 impl Engine {
-    pub(super) fn new(replica: Arc<Replica>, limits: Limits) -> Self {
+    pub(super) fn new(replica: Arc<Replica>, limits: Limits, scratch: Scratch) -> Self {
         Self {
             replica,
             limits,
+            scratch,
             commits: Counter::default(),
             slots: Pool::new(STATEMENTS, 0),
         }

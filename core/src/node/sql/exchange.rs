@@ -268,9 +268,10 @@ impl<'a> Exchange<'a> {
         if self.stream.session.is_none() {
             // The schema is read before the turn is taken, so that no writer waits for that.
             let base: Arc<dyn Pages> = self.seen.clone();
-            let opened = self
-                .engine
-                .run(&writer.name, move || Session::open(base, limits));
+            let share = Some(self.engine.scratch.share(writer.database_id, &limits));
+            let opened = self.engine.run(&writer.name, move || {
+                Session::open_with(base, limits, share)
+            });
             self.stream.session = Some(opened.await.map_err(SqlError::into_fatal)?);
         }
         let (turn, (pages, ticket)): (_, Base) = match mode {

@@ -26,7 +26,7 @@ use crate::proto::store::SqlDatabase;
 use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
-use crate::sql::{Limits, SqlError, store};
+use crate::sql::{Limits, Scratch, SqlError, store};
 use crate::state::SqlView;
 use crate::transport::{Holder, Pool, was_not_sent};
 
@@ -89,7 +89,8 @@ fn json_line(value: &impl Serialize) -> Vec<u8> {
 
 impl SqlService {
     pub(crate) fn new(node: Arc<NodeContext>) -> Self {
-        let engine = Engine::new(Arc::clone(&node.replica), node.config.sql.limits);
+        let scratch = Scratch::new(runtime::disk(), &node.config.data_dir);
+        let engine = Engine::new(Arc::clone(&node.replica), node.config.sql.limits, scratch);
         Self {
             node,
             engine: Arc::new(engine),

@@ -239,17 +239,23 @@ impl Writer {
         layer: Arc<Layer>,
     ) -> Result<(), SqlError> {
         let is_brief = layer.bytes() <= BRIEF_BYTES;
-        let compare = move || patch::parts(view.database(), &*view, &layer, id);
-        let parts = match is_brief {
-            true => compare(),
-            false => runtime::blocking(compare).await,
-        };
-        // One part at a time, so that SQL takes little of the room for proposals.
-        for part in parts? {
+        let mut parts = patch::Parts::new(view.database(), layer, id);
+        // One part at a time, so that SQL takes little memory and little of the room for proposals.
+        loop {
+            let view = Arc::clone(&view);
+            let compare = move || parts.next(&*view).map(|part| (part, parts));
+            let part;
+            (part, parts) = match is_brief {
+                true => compare()?,
+                false => runtime::blocking(compare).await?,
+            };
+            let is_last = !part.more;
             fault_point!("buggify/sql.part-made");
             self.engine.propose_part(&self.name, part).await?;
+            if is_last {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 

@@ -103,6 +103,7 @@ pub fn is_ours(name: &str) -> bool {
         RESERVE,
         QUOTA_ALARM,
         PROBE,
+        quorate_sql::SCRATCH_FILE,
         STAGING,
         BEFORE_RECOVERY,
         BEFORE_REPAIR,

@@ -34,7 +34,7 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<String>) -> SqlConfig 
     if let Some(mib) = within(
         "--sql-max-transaction-mib",
         settings.sql_max_transaction_mib,
-        1..=1024,
+        1..=65_536,
     ) {
         limits.transaction_bytes = mib << 20;
     }

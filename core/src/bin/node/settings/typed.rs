@@ -85,7 +85,7 @@ pub(crate) struct Settings {
     /// The largest SQL database [default: 1024]
     #[arg(long, env = "QUORATE_SQL_MAX_DATABASE_MIB", value_name = "MIB")]
     pub(crate) sql_max_database_mib: Option<u64>,
-    /// The most pages that one SQL transaction changes, in MiB [default: 16]
+    /// The most pages that one SQL transaction changes, in MiB [default: the whole database]
     #[arg(long, env = "QUORATE_SQL_MAX_TRANSACTION_MIB", value_name = "MIB")]
     pub(crate) sql_max_transaction_mib: Option<u64>,
     /// The most steps of SQLite in one statement [default: 100000000]
