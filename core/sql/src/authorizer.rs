@@ -50,9 +50,36 @@ fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// Whether this may leave something in the session that a new session does not have.
-pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
+/// Whether this may change the session's settings or its temporary tables.
+pub(crate) fn touches_session(context: &AuthContext<'_>) -> bool {
     matches!(context.action, AuthAction::Pragma { .. }) || context.database_name == Some("temp")
+}
+
+/// Whether this leaves something in the session that cannot travel with its client.
+pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
+    const OF_THE_FILE: [&str; 5] = [
+        "application_id",
+        "journal_mode",
+        "optimize",
+        "synchronous",
+        "user_version",
+    ];
+    let AuthAction::Pragma {
+        pragma_name,
+        pragma_value,
+    } = context.action
+    else {
+        return false;
+    };
+    let name = pragma_name.to_ascii_lowercase();
+    let is_query = ["info", "_list", "_check"]
+        .iter()
+        .any(|end| name.ends_with(end));
+    let is_temporary = context.database_name.is_some_and(|it| it != "main");
+    let travels = is_among(&crate::portable::SETTINGS, &name)
+        || is_among(&OF_THE_FILE, &name) && !is_temporary;
+    // Two values of `data_version` can be compared only on one connection.
+    name == "data_version" || pragma_value.is_some() && !is_query && !travels
 }
 
 /// Whether a client may do this.

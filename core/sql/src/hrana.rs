@@ -67,7 +67,9 @@ impl Value {
     pub(crate) fn weight(&self) -> usize {
         match self {
             Self::Text { value } | Self::Blob { base64: value } => weight(value),
-            _ => 56,
+            Self::Integer { value } => value.len() + 30,
+            Self::Null => 16,
+            Self::Float { .. } => 50,
         }
     }
 }
@@ -75,10 +77,12 @@ impl Value {
 /// An upper bound of the bytes of a JSON object that holds this text.
 #[must_use]
 pub fn weight(text: &str) -> usize {
-    let escaped = text
-        .bytes()
-        .filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
-    text.len() + 5 * escaped.count() + 32
+    let written = |byte| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    };
+    text.bytes().map(written).sum::<usize>() + 28
 }
 
 /// SQL as text, or as the number under which the stream has stored it.
@@ -95,6 +99,13 @@ pub struct Statement {
     pub args: Option<Vec<Value>>,
     pub named_args: Option<Vec<NamedArgument>>,
     pub want_rows: Option<bool>,
+}
+
+impl Statement {
+    #[must_use]
+    pub fn has_arguments(&self) -> bool {
+        self.args.iter().flatten().count() + self.named_args.iter().flatten().count() > 0
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -176,7 +187,7 @@ pub struct BatchResult {
 }
 
 /// The body of a pipeline, which has `requests`, or of a cursor, which has a `batch`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub struct Call {
     pub baton: Option<String>,
     #[serde(default)]
@@ -259,25 +270,4 @@ pub enum CursorEntry {
         step: usize,
         error: SqlError,
     },
-}
-
-impl BatchResult {
-    /// The same as the entries of a cursor.
-    #[must_use]
-    pub fn into_entries(self) -> Vec<CursorEntry> {
-        let mut entries = Vec::new();
-        let steps = self.step_results.into_iter().zip(self.step_errors);
-        for (step, (result, error)) in steps.enumerate() {
-            entries.extend(error.map(|error| CursorEntry::StepError { step, error }));
-            let Some(result) = result else { continue };
-            let cols = result.cols;
-            entries.push(CursorEntry::StepBegin { step, cols });
-            entries.extend(result.rows.into_iter().map(|row| CursorEntry::Row { row }));
-            entries.push(CursorEntry::StepEnd {
-                affected_row_count: result.affected_row_count,
-                last_insert_rowid: result.last_insert_rowid,
-            });
-        }
-        entries
-    }
 }

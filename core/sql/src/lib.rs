@@ -17,13 +17,17 @@
 //! | `scratch` | the disk space for temporary files |
 //! | `session` | one client's connection |
 //! | `authorizer`, `limits` | what a client may do, and how much |
+//! | `connection` | keeps a statement between two of its rows |
+//! | `portable` | the state of a connection that travels with its client |
 //! | `heap` | bounds the memory of a session |
 //! | `script` | splits SQL into statements, and says what each needs |
+//! | `risk` | whether a request may commit |
 //! | `hrana` | the messages of libSQL's protocol |
 //! | `error` | errors for clients |
 
 mod authorizer;
 mod buffer;
+mod connection;
 mod dump;
 mod error;
 pub mod file;
@@ -35,6 +39,8 @@ mod overlay;
 mod pages;
 pub mod patch;
 mod pins;
+mod portable;
+mod risk;
 mod scratch;
 pub mod script;
 mod session;
@@ -49,5 +55,7 @@ pub use integrity::first_flaw;
 pub use limits::Limits;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
 pub use pins::{Pin, Pins};
+pub use portable::Portable;
+pub use risk::Risk;
 pub use scratch::{SCRATCH_FILE, Scratch, Share};
 pub use session::{Interrupter, Mode, Session};

@@ -17,7 +17,9 @@ pub struct Limits {
     /// The most steps of SQLite's virtual machine in one statement. A count is the same in every
     /// run of a simulation, and a time would not be.
     pub steps: u64,
-    /// The longest pause of a client inside a transaction.
+    /// The largest response to a pipeline, in bytes of JSON.
+    pub response_bytes: usize,
+    /// The longest pause of a client that has the write turn.
     pub idle: Duration,
     /// The longest transaction, the longest request, and the longest wait for the write turn.
     pub transaction_time: Duration,
@@ -29,9 +31,10 @@ impl Default for Limits {
             databases: 16,
             database_bytes: 1 << 30,
             transaction_bytes: 64 << 30,
-            steps: 100_000_000,
+            steps: u64::MAX,
+            response_bytes: 10 << 20,
             idle: Duration::from_secs(5),
-            transaction_time: Duration::from_secs(30),
+            transaction_time: Duration::from_secs(600),
         }
     }
 }

@@ -7,15 +7,25 @@ use std::ops::Range;
 /// The intent is sought in this many bytes, so that the search is brief.
 const INTENT_BYTES: usize = 4 << 10;
 
-/// What a statement needs when it begins a transaction.
+/// What the words of a statement say for certain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// The statement probably only reads. `WITH` may turn out to write.
+    /// The statement only reads.
     Read,
-    /// The statement is libSQL's `BEGIN TRANSACTION READONLY`, which SQLite does not know.
+    /// The statement inserts, updates or deletes rows.
+    Change,
+    /// The statement is a deferred `BEGIN`, and nothing else.
+    Begin,
+    /// The same for libSQL's `BEGIN TRANSACTION READONLY`, which SQLite does not know.
     BeginReadOnly,
-    /// The statement may write, or begins a transaction that may.
-    Write,
+    /// The same for `BEGIN IMMEDIATE` and `BEGIN EXCLUSIVE`.
+    BeginImmediate,
+    /// The statement may commit a transaction, and changes nothing itself.
+    Commit,
+    /// The statement may roll a transaction back.
+    Rollback,
+    /// Only SQLite can tell.
+    Other,
 }
 
 /// The places of the words, quoted texts and other signs of `sql`, without its comments.
@@ -68,19 +78,51 @@ fn creates_trigger(sql: &str) -> bool {
     begins_with(sql, &["CREATE", "TRIGGER"]) || temporary("TEMP") || temporary("TEMPORARY")
 }
 
-/// Guesses the intent of one statement from its first words.
+/// The intent of one statement. Its time follows the length of the text.
 #[must_use]
 pub fn intent(sql: &str) -> Intent {
-    let sql = &sql[..sql.floor_char_boundary(INTENT_BYTES)];
-    let reads = ["SELECT", "VALUES", "WITH", "EXPLAIN"];
-    if reads.into_iter().any(|word| begins_with(sql, &[word])) {
-        Intent::Read
-    } else if begins_with(sql, &["BEGIN", "TRANSACTION", "READONLY"])
-        || begins_with(sql, &["BEGIN", "READONLY"])
-    {
-        Intent::BeginReadOnly
-    } else {
-        Intent::Write
+    let words = tokens(sql)
+        .map(|place| &sql[place])
+        .skip_while(|word| *word == ";");
+    let mut words = words.map(str::to_ascii_uppercase).peekable();
+    let is_change = |word: &str| matches!(word, "INSERT" | "UPDATE" | "DELETE" | "REPLACE");
+    match words.next().unwrap_or_default().as_str() {
+        "SELECT" | "VALUES" | "EXPLAIN" => Intent::Read,
+        "COMMIT" | "END" | "RELEASE" => Intent::Commit,
+        "ROLLBACK" => Intent::Rollback,
+        // A name of a parameter may hide a quote from `tokens`, as in `$a(')`.
+        "WITH"
+            if !sql.split(|it: char| !it.is_ascii_alphabetic()).any(|word| {
+                ["INTO", "UPDATE", "DELETE"]
+                    .iter()
+                    .any(|it| it.eq_ignore_ascii_case(word))
+            }) =>
+        {
+            Intent::Read
+        }
+        "BEGIN" => {
+            let mut takes = |word: &str| words.next_if(|it| it == word).is_some();
+            let is_immediate = takes("IMMEDIATE") || takes("EXCLUSIVE");
+            let _ = (is_immediate || takes("DEFERRED"), takes("TRANSACTION"));
+            let is_read_only = takes("READONLY");
+            match (words.all(|word| word == ";"), is_immediate, is_read_only) {
+                (true, false, false) => Intent::Begin,
+                (true, false, true) => Intent::BeginReadOnly,
+                (true, true, false) => Intent::BeginImmediate,
+                _ => Intent::Other,
+            }
+        }
+        word if is_change(word) => Intent::Change,
+        _ => Intent::Other,
+    }
+}
+
+/// As [`intent`], in a short time. Of a long text it knows only whether it changes rows.
+#[must_use]
+pub fn brief_intent(sql: &str) -> Intent {
+    match intent(&sql[..sql.floor_char_boundary(INTENT_BYTES)]) {
+        intent if intent == Intent::Change || sql.len() <= INTENT_BYTES => intent,
+        _ => Intent::Other,
     }
 }
 

@@ -18,14 +18,17 @@ use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Batch, Connection, InterruptHandle, OpenFlags, OptionalExtension as _};
 
+use crate::connection::PausableConnection;
 use crate::error::SqlError;
 use crate::heap::{self, Account};
 use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weight};
 use crate::limits::Limits;
-use crate::overlay::Overlay;
+use crate::overlay::{Handle, Overlay};
 use crate::pages::{Layer, Pages};
+use crate::portable::{Carrier, Portable};
 use crate::scratch::Share;
-use crate::vfs::{self, OverlayVfs};
+use crate::script::Intent;
+use crate::vfs::OverlayVfs;
 use crate::{authorizer, script};
 
 /// SQLite reports its progress after this many steps.
@@ -48,6 +51,9 @@ const SQLITE_LIMITS: [(Limit, i32); 7] = [
     (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 1000),
     (Limit::SQLITE_LIMIT_ATTACHED, 0),
 ];
+
+/// Where the first page has the version of the schema.
+const SCHEMA_COOKIE: u64 = 40;
 
 /// Creates the table of transaction ids at their first use, and forgets those older than a day.
 const PREPARE_IDS: &str = "
@@ -73,7 +79,9 @@ struct Hooks {
     steps: AtomicU64,
     /// Set while the session runs a statement of its own.
     is_trusted: AtomicBool,
-    /// Set when the session may differ from a new one.
+    /// Set when the settings or the temporary tables may have changed.
+    is_touched: AtomicBool,
+    /// Set when the session has state that cannot travel.
     is_marked: AtomicBool,
     is_interrupted: AtomicBool,
 }
@@ -99,7 +107,10 @@ impl Interrupter {
 /// A connection of SQLite on an overlay.
 pub struct Session {
     // Declared first, so that it is closed before its VFS is freed.
-    connection: Connection,
+    connection: PausableConnection,
+    carrier: Carrier,
+    /// The version of the schema that SQLite has loaded, as the first page has it.
+    cookie: Cell<Option<[u8; 4]>>,
     vfs: OverlayVfs,
     hooks: Arc<Hooks>,
     heap: Cell<Account>,
@@ -131,7 +142,11 @@ impl Session {
         let opened = Connection::open_with_flags_and_vfs("main", flags, vfs.name());
         let failure = vfs.overlay().failure.clone();
         let mut session = Self {
-            connection: opened.map_err(|error| failure.unwrap_or_else(|| error.into()))?,
+            connection: opened
+                .map_err(|error| failure.unwrap_or_else(|| error.into()))?
+                .into(),
+            carrier: Carrier::default(),
+            cookie: Cell::default(),
             vfs,
             hooks: Arc::default(),
             heap: Cell::default(),
@@ -139,6 +154,7 @@ impl Session {
         session.configure(limits.steps)?;
         session
             .own(|own| own.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -256"))?;
+        session.carrier = session.own(Carrier::new)?;
         session.end()?;
         Ok(session)
     }
@@ -159,6 +175,9 @@ impl Session {
             if hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none() {
                 return Authorization::Allow;
             }
+            hooks
+                .is_touched
+                .fetch_or(authorizer::touches_session(&context), Ordering::Relaxed);
             if authorizer::marks_session(&context) {
                 hooks.is_marked.store(true, Ordering::Relaxed);
             }
@@ -178,12 +197,49 @@ impl Session {
         connection.progress_handler(STEPS_PER_REPORT.into(), Some(is_over))
     }
 
-    /// Prepares the session for another client. `None` if that client could notice the last one.
-    /// All that the session has seen has to be committed.
+    /// The client's state besides its transaction. `None` if it has temporary tables or rare
+    /// settings, so that no other session can stand in for this one.
+    ///
+    /// # Errors
+    /// When the base cannot be read. The error is fatal.
+    pub fn portable(&self) -> Result<Option<Portable>, SqlError> {
+        if self.hooks.is_touched.swap(false, Ordering::Relaxed) {
+            let has_tables = self.own(|own| {
+                self.carrier.read_settings(own)?;
+                own.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])
+            })?;
+            self.hooks.is_marked.fetch_or(has_tables, Ordering::Relaxed);
+        }
+        let is_marked = self.hooks.is_marked.load(Ordering::Relaxed);
+        Ok((!is_marked).then(|| self.carrier.save(&self.connection)))
+    }
+
+    /// Takes on the state of another client. The session has to be [portable](Self::portable), and
+    /// outside a transaction.
+    ///
+    /// # Errors
+    /// When SQLite has no memory. The error is fatal.
+    pub fn adopt(&mut self, state: &Portable) -> Result<(), SqlError> {
+        self.own(|own| self.carrier.restore(own, state))
+    }
+
+    /// Whether a statement has further rows.
     #[must_use]
-    pub fn recycled(self) -> Option<Self> {
-        vfs::forget_last_insert(&self.connection);
-        (self.is_autocommit() && !self.hooks.is_marked.load(Ordering::Relaxed)).then_some(self)
+    pub fn is_paused(&self) -> bool {
+        self.connection.is_paused()
+    }
+
+    /// Whether the open transaction has read from its base. Until then it may get another one.
+    #[must_use]
+    pub fn has_snapshot(&self) -> bool {
+        let state = self.connection.transaction_state(Some(rusqlite::MAIN_DB));
+        !matches!(state, Ok(rusqlite::TransactionState::None))
+    }
+
+    /// The bytes that SQLite has allocated for this session.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        usize::try_from(self.heap.get().bytes).unwrap_or(0)
     }
 
     /// A handle that ends this session's statements.
@@ -236,6 +292,44 @@ impl Session {
         statement: &Statement,
         room: &mut usize,
     ) -> Result<Rows, SqlError> {
+        self.start(sql, statement, room, 0)
+    }
+
+    /// Returns further rows of the paused statement.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub fn resume(&mut self, room: &mut usize, floor: usize) -> Result<Rows, SqlError> {
+        self.checked(KEPT_BYTES, || {
+            self.connection
+                .with_paused(|_, paused| fetch(paused, true, room, floor))
+        })
+    }
+
+    /// Ends the paused statement.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub fn abandon(&mut self) -> Result<(), SqlError> {
+        self.checked(KEPT_BYTES, || {
+            self.connection.with_paused(|_, paused| *paused = None);
+            Ok(())
+        })
+    }
+
+    /// As [`Self::run`], but a statement that only reads pauses when `room` falls below `floor`.
+    /// The next call then has to be [`Self::resume`] or [`Self::abandon`].
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub fn start(
+        &mut self,
+        sql: &str,
+        statement: &Statement,
+        room: &mut usize,
+        floor: usize,
+    ) -> Result<Rows, SqlError> {
+        self.follow_schema()?;
         if script::is_vacuum(sql) {
             return self.checked(KEPT_BYTES, || self.vacuum());
         }
@@ -244,7 +338,7 @@ impl Session {
             true => SCHEMA_BYTES,
             false => KEPT_BYTES,
         };
-        self.checked(kept, || self.rows(sql, statement, room))
+        self.checked(kept, || self.rows(sql, statement, room, floor))
     }
 
     /// SQLite attaches a temporary database for this, which no client may do.
@@ -267,40 +361,65 @@ impl Session {
         }
     }
 
-    fn rows(&self, sql: &str, asked: &Statement, room: &mut usize) -> Result<Rows, SqlError> {
-        // SQLite does not notice for every error that its schema is old.
-        let mut statement = self.prepare(sql).or_else(|_| {
-            self.trusted(read_schema)?;
-            self.prepare(sql)
-        })?;
-        if !statement.readonly() && statement.is_explain() == 0 {
-            self.check_writable()?;
+    /// Loads the schema of a new base, without taking a snapshot. SQLite does not notice for every
+    /// statement that its schema is old.
+    fn follow_schema(&self) -> Result<(), SqlError> {
+        if self.has_snapshot() {
+            return Ok(());
         }
-        bind(&mut statement, asked)?;
-        let before = self.connection.total_changes();
-        let mut result = Rows::default();
-        let mut rows = statement.raw_query();
-        while let Some(row) = rows.next()? {
-            if asked.want_rows == Some(false) {
-                continue;
+        let mut cookie = [0; 4];
+        self.vfs
+            .overlay()
+            .read(Handle::Database, SCHEMA_COOKIE, &mut cookie)?;
+        match self.cookie.replace(Some(cookie)) {
+            known if known == Some(cookie) => Ok(()),
+            _ if self.is_autocommit() => self.own(read_schema),
+            _ => self.own(|own| own.execute_batch("PRAGMA writable_schema = RESET")),
+        }
+    }
+
+    /// Whether the program of a statement locks the database itself for a write.
+    fn writes_database(&self, sql: &str) -> Result<bool, SqlError> {
+        let mut program = self.prepare(&self.connection, &format!("EXPLAIN {sql}"))?;
+        let locks = |row: &rusqlite::Row<'_>| {
+            let (database, writes): (i64, i64) = (row.get("p1")?, row.get("p2")?);
+            Ok(row.get_ref("opcode")? == "Transaction".into() && database == 0 && writes != 0)
+        };
+        Ok(program.raw_query().map(locks).any(Ok)?)
+    }
+
+    fn rows(
+        &self,
+        sql: &str,
+        asked: &Statement,
+        room: &mut usize,
+        floor: usize,
+    ) -> Result<Rows, SqlError> {
+        self.connection.with_paused(|connection, paused| {
+            let mut statement = self.prepare(connection, sql)?;
+            bind(&mut statement, asked)?;
+            let writes = !statement.readonly() && statement.is_explain() == 0;
+            if writes
+                && let Err(refusal) = self.check_writable()
+                && self.writes_database(sql).unwrap_or(true)
+            {
+                return Err(refusal);
             }
-            let mut values = Vec::new();
-            for column in 0..row.as_ref().column_count() {
-                let value = Value::of(row.get_ref(column)?);
-                take(room, value.weight())?;
-                values.push(value);
+            let before = connection.total_changes();
+            *paused = Some(statement);
+            let fetched = fetch(paused, asked.want_rows != Some(false), room, floor);
+            if writes
+                && (script::begins_with(sql, &["WITH"]) || script::intent(sql) == Intent::Change)
+            {
+                self.carrier.note_count();
             }
-            take(room, 32)?;
-            result.rows.push(values);
-        }
-        drop(rows);
-        // Only now are the columns certain: a new schema makes SQLite prepare the statement again.
-        result.cols = columns(&statement, room)?;
-        if self.connection.total_changes() != before {
-            result.affected_row_count = self.connection.changes();
-            result.last_insert_rowid = Some(self.connection.last_insert_rowid().to_string());
-        }
-        Ok(result)
+            let mut result = fetched?;
+            if connection.total_changes() != before {
+                result.affected_row_count = connection.changes();
+                result.last_insert_rowid = Some(connection.last_insert_rowid().to_string());
+            }
+            Ok(result)
+        })
     }
 
     /// Says what a statement takes and returns, without running it.
@@ -308,9 +427,9 @@ impl Session {
     /// # Errors
     /// As [`Self::run`].
     pub fn describe(&mut self, sql: &str, room: &mut usize) -> Result<Description, SqlError> {
+        self.follow_schema()?;
         self.checked(KEPT_BYTES, || {
-            self.trusted(read_schema)?;
-            let statement = self.prepare(sql)?;
+            let statement = self.prepare(&self.connection, sql)?;
             take(room, sql.len() + 16 * statement.parameter_count())?;
             let parameter = |index| Parameter {
                 name: statement.parameter_name(index).map(str::to_owned),
@@ -346,9 +465,11 @@ impl Session {
     /// When the id has an outcome already. The error is fatal.
     pub fn record(&mut self, id: &str, committed: bool) -> Result<(), SqlError> {
         self.own(|own| {
+            let before = self.carrier.save(own);
             own.execute_batch(PREPARE_IDS)?;
             let sql = "INSERT INTO _quorate_transactions VALUES (?1, ?2, unixepoch())";
-            own.execute(sql, (id, committed)).map(drop)
+            own.execute(sql, (id, committed))?;
+            self.carrier.restore(own, &before)
         })
     }
 
@@ -369,9 +490,13 @@ impl Session {
 
     /// Prepares exactly one statement. `Connection::prepare` would recurse once for each statement
     /// in the text, which a client could use to overflow the stack.
-    fn prepare(&self, sql: &str) -> Result<rusqlite::Statement<'_>, SqlError> {
+    fn prepare<'a>(
+        &self,
+        connection: &'a Connection,
+        sql: &str,
+    ) -> Result<rusqlite::Statement<'a>, SqlError> {
         self.hooks.steps.store(0, Ordering::Relaxed);
-        let mut statements = Batch::new(&self.connection, sql);
+        let mut statements = Batch::new(connection, sql);
         let Some(statement) = statements.next()? else {
             return Err(SqlError::new(
                 "SQL_NO_STATEMENT",
@@ -410,13 +535,49 @@ impl Session {
             heap if heap.is_exceeded => {
                 "the statement needs too much memory, or is nested too deeply"
             }
-            heap if heap.bytes > kept => {
+            // The owner counts the memory of a paused statement.
+            heap if heap.bytes > kept && !self.is_paused() => {
                 "the schema, savepoints and temporary tables need too much memory"
             }
             _ => return result,
         };
         Err(SqlError::fatal("SQLITE_NOMEM", why))
     }
+}
+
+/// Steps the statement in `place`. It stays there only if it has paused.
+fn fetch(
+    place: &mut Option<rusqlite::Statement<'_>>,
+    wants_rows: bool,
+    room: &mut usize,
+    floor: usize,
+) -> Result<Rows, SqlError> {
+    let (mut result, Some(mut statement)) = (Rows::default(), place.take()) else {
+        return Ok(Rows::default());
+    };
+    let (may_pause, mut pauses) = (statement.readonly(), false);
+    let mut rows = statement.raw_query();
+    while !pauses && let Some(row) = rows.next()? {
+        if !wants_rows {
+            continue;
+        }
+        let mut values = Vec::with_capacity(row.as_ref().column_count());
+        for column in 0..row.as_ref().column_count() {
+            let value = Value::of(row.get_ref(column)?);
+            take(room, value.weight())?;
+            values.push(value);
+        }
+        // A cursor has a line for each row.
+        take(room, if floor > 0 { 24 } else { 2 })?;
+        result.rows.push(values);
+        pauses = may_pause && *room < floor;
+    }
+    // The destructor would reset the statement. rusqlite has done that after the last row.
+    std::mem::forget(rows);
+    // Only now are the columns certain: a new schema makes SQLite prepare the statement again.
+    result.cols = columns(&statement, room)?;
+    *place = pauses.then_some(statement);
+    Ok(result)
 }
 
 /// Makes SQLite notice that another session has changed the schema.
@@ -427,7 +588,7 @@ fn read_schema(connection: &Connection) -> rusqlite::Result<()> {
 /// Takes bytes from the room for results. The error is fatal, because SQLite commits a statement
 /// with `RETURNING` also when its rows are not read.
 fn take(room: &mut usize, bytes: usize) -> Result<(), SqlError> {
-    let why = "the response is too large: ask for fewer rows";
+    let why = "the response is too large: ask for fewer rows, use a cursor, or see --sql-max-response-mib";
     let left = room.checked_sub(bytes);
     *room = left.ok_or_else(|| SqlError::fatal("RESPONSE_TOO_LARGE", why))?;
     Ok(())

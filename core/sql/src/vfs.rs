@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_vfs::{OpenMode, Registration, Vfs, VfsError, VfsFile};
-use rusqlite::{Connection, ffi};
 
 use crate::error::SqlError;
 use crate::heap;
@@ -111,11 +110,4 @@ impl Drop for File {
     fn drop(&mut self) {
         self.overlay.lock().close(self.handle);
     }
-}
-
-/// Sets `last_insert_rowid()` to 0, as on a new connection.
-#[expect(unsafe_code, reason = "rusqlite lacks this function of SQLite")]
-pub(crate) fn forget_last_insert(connection: &Connection) {
-    // SAFETY: the handle is that of an open connection, which only this thread uses.
-    unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), 0) };
 }

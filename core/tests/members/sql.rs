@@ -95,7 +95,7 @@ fn writers_at_all_nodes_wait_their_turn_and_a_commit_survives_the_leader() {
                         port,
                         token,
                         &Value::Null,
-                        &["BEGIN", "SELECT n FROM counter"],
+                        &["BEGIN IMMEDIATE", "SELECT n FROM counter"],
                     );
                     let old = first_value(&read, 1)
                         .as_str()
@@ -156,6 +156,51 @@ fn writers_at_all_nodes_wait_their_turn_and_a_commit_survives_the_leader() {
         "GIVEN_UP"
     );
     assert_eq!(first_value(&count(), 0), "100");
+}
+
+#[test]
+fn a_reader_lets_a_writer_pass_and_then_cannot_write() {
+    let (_world, [port], token) = shop::<1>(&["--sql-idle-ms=60000"]);
+    let run = |last: &Value, sql: &[&str]| pipeline(port, &token, &last["baton"], sql);
+    let code = |reply: &Value| reply["results"][0]["error"]["code"].clone();
+    let (read, add) = (
+        "SELECT n FROM counter",
+        "UPDATE counter SET n = n + 1 RETURNING n",
+    );
+    let unread = run(&Value::Null, &["BEGIN", "SELECT 1"]);
+    let reader = run(&Value::Null, &["BEGIN", read]);
+    let writer = run(&Value::Null, &["BEGIN", read, add]);
+    let reader = run(&reader, &[add]);
+    assert_eq!(code(&reader), "SQLITE_BUSY");
+    run(&writer, &["COMMIT"]);
+    let reader = run(&reader, &[add, read]);
+    assert_eq!(code(&reader), "SQLITE_BUSY_SNAPSHOT");
+    assert_eq!(first_value(&reader, 1), "0");
+    assert_eq!(first_value(&run(&unread, &[add, "COMMIT"]), 0), "2");
+}
+
+#[test]
+fn a_connection_keeps_its_settings_and_counters_through_a_restart() {
+    let (mut world, [port], token) = shop::<1>(&[]);
+    let first = [
+        "PRAGMA foreign_keys = OFF",
+        "INSERT INTO counter VALUES (1), (2)",
+    ];
+    let baton = pipeline(port, &token, &Value::Null, &first)["baton"].take();
+    world.kill("a");
+    world.start(
+        "a",
+        &[
+            "start",
+            "--existing",
+            &format!("--listen-sql=127.0.0.1:{port}"),
+        ],
+    );
+    let sql =
+        "SELECT concat(last_insert_rowid(), changes(), foreign_keys) FROM pragma_foreign_keys";
+    let seen = |baton| first_value(&pipeline(port, &token, baton, &[sql]), 0).clone();
+    eventually("the connection goes on", || seen(&baton) == "320");
+    assert_eq!(seen(&Value::Null), "001");
 }
 
 #[test]

@@ -133,7 +133,7 @@ impl<E: Engine> Cluster<'_, E> {
         let wrong = |why: String| Some(Err(NotYet::Aged(why)));
         let run = |sql| json!({"requests": [{"type": "sequence", "sql": sql}]});
         buggify::set_limit("limit/sql.idle-seconds", 3);
-        for (sql, seconds) in [("BEGIN IMMEDIATE", 2), ("SELECT 1", 4)] {
+        for (sql, seconds) in [("BEGIN IMMEDIATE", 2), ("CREATE TEMP TABLE own (it)", 4)] {
             let baton = self.post(None, run(sql))?["baton"].as_str()?.to_owned();
             self.advance(Duration::from_secs(seconds));
             let late = self.post(None, json!({"baton": baton, "requests": []}))?;

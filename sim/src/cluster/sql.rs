@@ -69,8 +69,8 @@ impl SqlPort {
         Self { host, channel }
     }
 
-    /// Sends a pipeline of libSQL's protocol, and returns the body of the response. A body that is
-    /// no JSON becomes a string. `id` names the transaction.
+    /// Sends a pipeline or a cursor of libSQL's protocol, and returns the body of the response. A
+    /// body that is not one value of JSON becomes a string. `id` names the transaction.
     ///
     /// # Errors
     /// When no whole response has arrived.
@@ -82,7 +82,12 @@ impl SqlPort {
         pipeline: &Value,
     ) -> Result<Value, Status> {
         let prefix = if is_stale { "/stale" } else { "" };
-        let mut request = http::Request::post(format!("{prefix}/v3/pipeline"))
+        let path = if pipeline.get("batch").is_some() {
+            "cursor"
+        } else {
+            "pipeline"
+        };
+        let mut request = http::Request::post(format!("{prefix}/v3/{path}"))
             .header("authorization", format!("Bearer {token}"));
         if let Some(id) = id {
             request = request.header("quorate-transaction-id", id);
@@ -221,6 +226,9 @@ fn address(host: HostId) -> String {
 pub(super) fn config(host: HostId, settings: &Settings) -> SqlConfig {
     let mut config = SqlConfig::default();
     config.limits.idle = IDLE;
+    // No simulated time passes while a statement runs, so only its steps can end it.
+    config.limits.steps = 5_000_000;
+    config.limits.transaction_time = 30 * IDLE;
     config.listen = settings.sql.then(|| SqlAddress {
         address: address(host),
         is_secure: settings.tls != Tls::Off,

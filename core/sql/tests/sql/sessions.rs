@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::script::{self, Intent};
-use quorate_sql::{Limits, Mode, Session};
+use quorate_sql::{Limits, Mode, Portable, Risk, Session};
 use serde_json::json;
 
 use crate::replica::{Replica, fill, run};
@@ -238,7 +238,7 @@ fn a_script_is_cut_only_between_statements() {
         script::intent("BEGIN TRANSACTION READONLY"),
         Intent::BeginReadOnly
     );
-    assert_eq!(script::intent("BEGIN"), Intent::Write);
+    assert_eq!(script::intent("BEGIN"), Intent::Begin);
 }
 
 #[test]
@@ -260,23 +260,121 @@ fn temporary_tables_change_no_page_and_stay_small_without_a_disk() {
 }
 
 #[test]
-fn a_session_serves_another_client_only_if_it_is_as_good_as_new() {
+fn a_session_serves_another_client_only_if_its_state_can_travel() {
     let after = |sql| {
         let mut session = session(Limits::default(), Mode::Write);
         run(&mut session, sql).unwrap();
-        session.recycled()
+        session.portable().unwrap().map(|state| (session, state))
     };
     for sql in [
-        "BEGIN",
-        "PRAGMA foreign_keys = OFF",
+        "PRAGMA case_sensitive_like = 1",
+        "PRAGMA temp.user_version = 1",
         "CREATE TEMP VIEW v AS SELECT 1",
         "CREATE TABLE temp.kept (x)",
         "CREATE TEMP TRIGGER g AFTER INSERT ON u BEGIN SELECT 1; END",
     ] {
         assert!(after(sql).is_none(), "{sql}");
     }
-    let mut next = after("INSERT INTO u VALUES (1)").unwrap();
-    assert_eq!(run(&mut next, "SELECT last_insert_rowid()").unwrap(), "0");
+    let script =
+        "PRAGMA foreign_keys = 0; PRAGMA temp.table_info(u); INSERT INTO u VALUES (1), (2), (3);
+        DELETE FROM u WHERE x = 1";
+    let (mut next, state) = after(script).unwrap();
+    let mut seen = |state, sql| {
+        next.adopt(&state).unwrap();
+        let all =
+            "SELECT last_insert_rowid(), changes(), total_changes(), * FROM pragma_foreign_keys";
+        run(&mut next, &format!("{sql}; {all}")).unwrap()
+    };
+    assert_eq!(seen(Portable::default(), ""), "0 0 0 1");
+    assert_eq!(seen(state, "DELETE FROM u WHERE 0"), "3 0 4 0");
+    assert_eq!(seen(state, "UPDATE u SET x = 5"), "3 2 6 0");
+    assert_eq!(seen(state, "CREATE TABLE v (x)"), "3 1 4 0");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test needs a real thread")]
+fn a_paused_statement_goes_on_in_another_thread() {
+    let mut session = session(Limits::default(), Mode::Read);
+    let first = session.start("VALUES (1), (2), (3)", &Statement::default(), &mut 999, 999);
+    assert_eq!((first.unwrap().rows.len(), session.is_paused()), (1, true));
+    let rest = move || {
+        (
+            session.resume(&mut 999, 0).unwrap().rows.len(),
+            session.is_paused(),
+        )
+    };
+    assert_eq!(std::thread::spawn(rest).join().unwrap(), (2, false));
+}
+
+#[test]
+fn only_a_write_to_the_database_itself_needs_the_turn() {
+    let mut session = session(Limits::default(), Mode::Read);
+    let script = "BEGIN; CREATE TEMP TABLE own (x); INSERT INTO own VALUES (1); SELECT 1";
+    run(&mut session, script).unwrap();
+    for sql in [
+        "INSERT INTO u SELECT * FROM own",
+        "PRAGMA user_version = 1",
+        "ANALYZE",
+        "DROP TABLE u",
+    ] {
+        let error = run(&mut session, sql).unwrap_err();
+        assert_eq!(
+            (error.code, error.is_fatal),
+            ("SQLITE_READONLY", false),
+            "{sql}"
+        );
+    }
+    assert!(!session.has_snapshot());
+    run(
+        &mut session,
+        "CREATE TABLE IF NOT EXISTS u (x); SELECT * FROM u",
+    )
+    .unwrap();
+    assert!(session.has_snapshot());
+}
+
+/// Tries all pipelines of three statements, on a stream with and without open changes.
+#[test]
+fn a_request_that_commits_is_never_called_harmless() {
+    let texts = [
+        "BEGIN",
+        "BEGIN nonsense",
+        "; COMMIT",
+        "ROLLBACK",
+        "SAVEPOINT a",
+        "RELEASE a",
+        "SELECT 1",
+        "INSERT OR ROLLBACK INTO t VALUES (1), (1)",
+        "WITH a AS (SELECT 1) REPLACE INTO u VALUES (1)",
+    ];
+    let mut harmless = 0;
+    for number in 0..2 * 729 {
+        let (drawn, is_open) = (
+            [1, 9, 81].map(|unit| texts[number / unit % 9]),
+            number >= 729,
+        );
+        let requests = drawn.map(|sql| json!({"type": "execute", "stmt": {"sql": sql}}));
+        let call = serde_json::from_value(json!({"requests": requests})).unwrap();
+        if (Risk {
+            is_open,
+            has_changes: is_open,
+        })
+        .may_commit(&call)
+        {
+            continue;
+        }
+        harmless += 1;
+        let mut session = session(Limits::default(), Mode::Write);
+        for sql in is_open
+            .then_some("SAVEPOINT a; INSERT INTO u VALUES (0)")
+            .into_iter()
+            .chain(drawn)
+        {
+            let _ = run(&mut session, sql);
+        }
+        assert!(!session.has_commit().unwrap(), "{is_open} {drawn:?}");
+    }
+    assert!(harmless > 200, "{harmless}");
 }
 
 #[test]

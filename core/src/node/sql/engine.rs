@@ -14,8 +14,11 @@ use crate::state::reader_pool::Readers;
 use crate::state::{Rejection, Response, SqlView};
 use crate::transport::{Holder, Pool};
 
-/// The pool of statements that run at once on a node. One database gets half of it.
+/// The pool of statements that run at once on a node. One database gets half of it, and each
+/// gets at least one thread.
 const STATEMENTS: usize = 4;
+/// The pool of memory for large results and paused statements, in largest responses.
+const RESPONSES: usize = 8;
 
 /// The code of the only error after which a transaction may have committed.
 pub(super) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
@@ -27,17 +30,25 @@ pub(super) struct Engine {
     pub(super) scratch: Scratch,
     /// The transactions with changes that this node has committed.
     pub(super) commits: Counter,
+    /// The memory of large results and paused statements.
+    pub(super) results: Pool,
     slots: Pool,
+    /// One further thread for each database, so that its writer waits for no reader.
+    writer_slots: Pool,
 }
 
 impl Engine {
     pub(super) fn new(replica: Arc<Replica>, limits: Limits, scratch: Scratch) -> Self {
+        let largest = limits.response_bytes.max(Limits::default().response_bytes)
+            * super::transaction::VALUES_PER_BYTE;
         Self {
             replica,
             limits,
             scratch,
             commits: Counter::default(),
-            slots: Pool::new(STATEMENTS, 0),
+            results: Pool::new(RESPONSES * largest, 2 * largest),
+            slots: Pool::new(STATEMENTS, 1),
+            writer_slots: Pool::new(0, 1),
         }
     }
 
@@ -77,7 +88,22 @@ impl Engine {
         name: &str,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let slot = self.slots.turn(&Holder::User(name.into())).await;
+        self.run_as(&Holder::User(name.into()), false, job).await
+    }
+
+    /// As [`Self::run`], for a transaction with or without the turn.
+    pub(super) async fn run_as<T: Send + 'static>(
+        &self,
+        database: &Holder,
+        has_turn: bool,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let slots = if has_turn {
+            &self.writer_slots
+        } else {
+            &self.slots
+        };
+        let slot = slots.turn(database).await;
         runtime::blocking(move || {
             let _slot = slot;
             job()

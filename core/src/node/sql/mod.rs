@@ -3,21 +3,29 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `listener.rs` | the SQL port: HTTP, and nothing but libSQL's protocol |
-//! | `service.rs` | finds the node that serves a request, checks its token, and finds its stream |
+//! | `router.rs` | finds the node that serves a request |
+//! | `service.rs` | checks a request's token, finds its stream, and keeps its deadline |
+//! | `baton.rs` | the texts by which a client continues its stream |
 //! | `streams.rs` | the streams that wait for their client's next request |
 //! | `exchange.rs` | runs the statements of one request |
+//! | `transaction.rs` | the base, the turn and the commit of a transaction |
+//! | `cursor.rs` | a batch whose results leave in pieces |
 //! | `writer.rs` | the write turn of a database, and the commits that share a log entry |
 //! | `engine.rs` | what all of them need of the replica |
 //! | `operator.rs` | creates, lists, drops, exports and imports databases |
 //!
 //! No task, thread or connection exists before the first request.
 
+mod baton;
+mod cursor;
 mod engine;
 mod exchange;
 mod listener;
 mod operator;
+mod router;
 mod service;
 mod streams;
+mod transaction;
 mod writer;
 
 pub(super) use listener::SqlListener;

@@ -1,10 +1,8 @@
-//! Finds the node that serves a request, checks its token, and finds its stream.
-//!
-//! The leader serves all requests, so that the writers of a database wait in one queue. A node with
-//! data serves stale reads itself, unless its disk has failed.
+//! Serves a request on this node: checks its token, finds its stream, and keeps its deadline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,38 +10,45 @@ use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
+use super::baton::{Holding, Traveller};
+use super::cursor::Cursor;
 use super::engine::{Engine, OUTCOME_UNKNOWN};
-use super::exchange::{Exchange, LONGEST_ID, RESPONSE_BYTES};
+use super::exchange::{Exchange, LONGEST_ID, Tally};
 use super::operator;
-use super::streams::{Stream, Streams};
+use super::router::UNAVAILABLE;
+use super::streams::{Stream, Streams, expired};
+use super::transaction::too_long;
 use super::writer::Writer;
 use crate::metrics::{Counter, Exposition};
 use crate::node::context::NodeContext;
-use crate::node::discovery::leader::Decider;
 use crate::proto::admin::sql_request::Caller;
 use crate::proto::admin::{Done, ManageSqlRequest, SqlReply, SqlRequest};
 use crate::proto::store::SqlDatabase;
-use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
-use crate::sql::hrana::{Call, Outcome, Reply, Request, Response};
-use crate::sql::{Limits, Scratch, SqlError, store};
+use crate::sql::hrana::{Call, Reply};
+use crate::sql::{Limits, Mode, Scratch, SqlError, store};
 use crate::state::SqlView;
-use crate::transport::{Holder, Pool, was_not_sent};
+use crate::transport::Pool;
 
 /// The most bytes of a request's body.
 pub(super) const REQUEST_BYTES: usize = 2 << 20;
 /// JSON of more bytes than this is not read or written on the thread that runs the node.
 const BRIEF_BYTES: usize = 32 << 10;
-/// The pool of streams. One database gets half of it, and at least [`STREAMS_PER_DATABASE`].
-const STREAMS: usize = 256;
-const STREAMS_PER_DATABASE: usize = 8;
+/// The pool of requests that need a further session, and the minimum of a database.
+const NEWCOMERS: (usize, usize) = (256, 8);
+/// A person types slowly, so the shell may pause this many times as long as a program.
+const SHELL_PATIENCE: u32 = 6;
+/// How often a request looks whether its cursor's piece is ready.
+const PIECE_POLL: Duration = Duration::from_millis(2);
 
 /// The SQL databases of one node.
 pub(crate) struct SqlService {
-    node: Arc<NodeContext>,
+    pub(super) node: Arc<NodeContext>,
     engine: Arc<Engine>,
     streams: Arc<Streams>,
-    slots: Pool,
+    newcomers: Pool,
+    /// The batons of the streams that are making a piece of their cursor.
+    fetching: Mutex<BTreeSet<String>>,
     /// By the id of the database. A writer lives as long as its streams and its groups.
     writers: Mutex<BTreeMap<u64, Weak<Writer>>>,
     requests: Counter,
@@ -59,13 +64,14 @@ pub(super) fn refusal(error: &SqlError) -> SqlReply {
         "TOO_MANY_REQUESTS" => 429,
         // Not 503, after which a proxy may send the request again.
         OUTCOME_UNKNOWN => 500,
-        "UNAVAILABLE" => 503,
+        "UNAVAILABLE" => UNAVAILABLE,
         _ => 400,
     };
-    let body = json_line(error).into();
+    let mut body = Vec::new();
+    add_line(&mut body, error);
     SqlReply {
         status,
-        body,
+        body: body.into(),
         ..SqlReply::default()
     }
 }
@@ -81,10 +87,9 @@ pub(super) fn unauthorized() -> SqlError {
     )
 }
 
-fn json_line(value: &impl Serialize) -> Vec<u8> {
-    let mut line = serde_json::to_vec(value).expect("the messages have no maps");
-    line.push(b'\n');
-    line
+fn add_line(lines: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(&mut *lines, value).expect("the messages have no maps");
+    lines.push(b'\n');
 }
 
 impl SqlService {
@@ -94,8 +99,9 @@ impl SqlService {
         Self {
             node,
             engine: Arc::new(engine),
-            streams: Arc::default(),
-            slots: Pool::new(STREAMS, STREAMS_PER_DATABASE),
+            streams: Arc::new(Streams::new()),
+            newcomers: Pool::new(NEWCOMERS.0, NEWCOMERS.1),
+            fetching: Mutex::default(),
             writers: Mutex::default(),
             requests: Counter::default(),
             failures: Counter::default(),
@@ -118,8 +124,8 @@ impl SqlService {
         );
         let help = "SQL transactions with changes that this node has committed.";
         page.counter("quorate_sql_commits_total", help, self.engine.commits.get());
-        let help = "Open streams of SQL clients, and closed ones that wait for reuse.";
-        page.gauge("quorate_sql_streams", help, self.slots.used());
+        let help = "Streams of SQL clients that wait on this node for their next request.";
+        page.gauge("quorate_sql_streams", help, self.streams.count());
     }
 
     /// Carries out a command of an operator. It goes on when the operator's call is dropped, so
@@ -139,71 +145,151 @@ impl SqlService {
         }
     }
 
-    /// Serves a request of this node's client, here or at the leader. It is never sent twice.
-    pub(crate) async fn route(&self, request: SqlRequest) -> SqlReply {
-        // A stale stream needs one node for all its requests, so it stays while the state follows.
-        let replica = &self.node.replica;
-        let follows = replica.on_probation().is_none() && replica.problem().damage().is_none();
-        if request.stale && self.node.has_state() && (follows || self.node.leader.get().is_none()) {
-            return self.serve(request).await;
-        }
-        let leader = match self.node.leader.decider() {
-            Ok(Decider::Here) => return self.serve(request).await,
-            Ok(Decider::There(leader)) => leader,
-            Err(status) => return refusal(&SqlError::unavailable(status.message())),
-        };
-        let mut leader = leader.max_decoding_message_size(2 * RESPONSE_BYTES);
-        let timeout = 2 * self.engine.limits.transaction_time;
-        match Box::pin(leader.sql(with_timeout(request, timeout))).await {
-            Ok(reply) => reply.into_inner(),
-            Err(status) if was_not_sent(&status) => {
-                refusal(&SqlError::unavailable("the leader cannot be reached"))
-            }
-            Err(_) => refusal(&SqlError::fatal(
-                OUTCOME_UNKNOWN,
-                "the leader was lost: the transactions of this request may or may not commit",
-            )),
-        }
-    }
-
     /// Serves a request on this node.
-    pub(crate) async fn serve(&self, request: SqlRequest) -> SqlReply {
-        self.requests.increment();
-        match Box::pin(self.respond(request)).await {
-            Ok(body) => SqlReply {
-                status: 200,
-                body,
-                ..SqlReply::default()
-            },
-            Err(error) => {
-                self.failures.increment();
-                refusal(&error)
-            }
+    pub(crate) async fn serve(self: &Arc<Self>, request: SqlRequest) -> SqlReply {
+        if Holding::of(&request.rest) != Some(Holding::Cursor) {
+            return self.within_deadline(&request).await;
         }
+        // A client may drop its cursor and go on with the transaction, so the piece is finished.
+        if !self.fetching.lock().insert(request.rest.clone()) {
+            return refusal(&expired());
+        }
+        let service = Arc::clone(self);
+        let piece = runtime::spawn(async move {
+            let reply = service.within_deadline(&request).await;
+            service.fetching.lock().remove(&request.rest);
+            reply
+        });
+        let stops = || refusal(&SqlError::fatal(OUTCOME_UNKNOWN, "the node stops"));
+        piece.await.unwrap_or_else(|_| stops())
     }
 
-    async fn respond(&self, request: SqlRequest) -> Result<Bytes, SqlError> {
+    async fn within_deadline(&self, request: &SqlRequest) -> SqlReply {
+        self.requests.increment();
+        let (mut tally, longest) = (Tally::default(), self.engine.limits.transaction_time);
+        let responded =
+            runtime::timeout(longest, Box::pin(self.respond(request, &mut tally))).await;
+        responded
+            .unwrap_or_else(|_| Err(too_long()))
+            .unwrap_or_else(|error| {
+                self.failures.increment();
+                refusal(&tally.correct(error))
+            })
+    }
+
+    async fn respond(&self, request: &SqlRequest, tally: &mut Tally) -> Result<SqlReply, SqlError> {
         if request.body.len() > REQUEST_BYTES || request.transaction_id.len() > LONGEST_ID {
             return Err(SqlError::fatal(
                 "BAD_REQUEST",
                 "the request or its id is too long",
             ));
         }
-        if !request.stale {
-            // A deposed leader has an old state, also for a transaction that only reads.
-            self.engine.catch_up().await?;
+        let (engine, caller) = (
+            &*self.engine,
+            request.caller.as_ref().ok_or_else(unauthorized)?,
+        );
+        let (mut opened, mut is_confirmed) = (authorize(engine, caller).await, request.stale);
+        if opened.is_err() && !is_confirmed {
+            engine.catch_up().await?;
+            (opened, is_confirmed) = (authorize(engine, caller).await, true);
         }
-        let view = self.authorize(request.caller.as_ref()).await?;
-        let (name, body) = (view.database().name.clone(), request.body.clone());
-        let call = self.sized(&name, body.len(), move || {
-            serde_json::from_slice::<Call>(&body)
+        // The view is dropped before any wait, because it keeps old pages.
+        let (seen, mode) = opened.map(|(view, mode)| (view.database().clone(), mode))?;
+        let call = self.parse(request, &seen.name).await?;
+        let mut stream = self.stream(request, call.baton.as_deref(), &seen).await?;
+        let _newcomer = match stream.holding() {
+            None => Some(self.newcomers.turn(&stream.writer.holder).await),
+            Some(_) => None,
+        };
+        let mut exchange = Exchange {
+            engine,
+            streams: &self.streams,
+            stream: &mut stream,
+            tally,
+            caller,
+            mode: if request.stale { Mode::Read } else { mode },
+            seen,
+            unused_view: None,
+            is_confirmed,
+            unconfirmed_lineage: None,
+            has_new_session: false,
+            rests_on: None,
+            whole_room: engine.limits.response_bytes,
+            room: engine.limits.response_bytes,
+            floor: 0,
+            is_closed: false,
+        };
+        let cursor = if request.rest.is_empty() {
+            exchange.close_cursor().await?;
+            call.batch
+                .map(|batch| Cursor::new(batch, request.body.len()))
+        } else {
+            exchange.stream.cursor.take()
+        };
+        let (results, entries) = match cursor {
+            Some(cursor) => (None, exchange.piece(cursor).await?),
+            None => (Some(exchange.pipeline(call.requests).await?), Vec::new()),
+        };
+        let (bytes, is_closed) = exchange.end().await?;
+        let (baton, rest) = self.release(stream, is_closed, request).await;
+        let head = request.rest.is_empty().then_some(Reply {
+            baton,
+            base_url: None,
+            results,
         });
-        let call = call
-            .await
-            .map_err(|error| SqlError::fatal("BAD_REQUEST", error))?;
-        let mut stream = match call.baton {
-            Some(baton) => self.streams.take(baton, view.database().id)?,
-            None => self.open(view.database(), request.stale)?,
+        let encode = move || {
+            let mut body = Vec::with_capacity(bytes);
+            head.iter().for_each(|head| add_line(&mut body, head));
+            for entry in entries {
+                add_line(&mut body, &entry);
+            }
+            Bytes::from(body)
+        };
+        Ok(SqlReply {
+            status: 200,
+            body: sized(bytes, encode).await,
+            rest,
+        })
+    }
+
+    async fn parse(&self, request: &SqlRequest, name: &str) -> Result<Call, SqlError> {
+        let body = request.body.clone();
+        let parse = move || serde_json::from_slice(&body);
+        let parsed = match request.body.len() {
+            _ if !request.rest.is_empty() => Ok(Call::default()),
+            ..=BRIEF_BYTES => parse(),
+            _ => self.engine.run(name, parse).await,
+        };
+        parsed.map_err(|error| SqlError::fatal("BAD_REQUEST", error))
+    }
+
+    /// Finds or opens the stream of a request.
+    async fn stream(
+        &self,
+        request: &SqlRequest,
+        baton: Option<&str>,
+        database: &SqlDatabase,
+    ) -> Result<Stream, SqlError> {
+        let is_ours = |stream: &Stream| stream.writer.database_id == database.id;
+        let new = |traveller| Stream::new(self.writer(database), traveller, request.stale);
+        let mut stream = match baton {
+            _ if !request.rest.is_empty() => self
+                .streams
+                .take(&request.rest, |it| is_ours(it) && it.cursor.is_some())?,
+            None => new(Traveller::default()),
+            Some(baton) if Holding::of(baton).is_some() => {
+                while self.fetching.lock().contains(baton) {
+                    runtime::sleep(PIECE_POLL).await;
+                }
+                self.streams.take(baton, is_ours)?
+            }
+            Some(baton) => {
+                let fits = |it: &Traveller| {
+                    it.database == database.id
+                        && it.id.as_ref().is_none_or(|id| id.len() <= LONGEST_ID)
+                };
+                new(Traveller::of(baton).filter(fits).ok_or_else(expired)?)
+            }
         };
         if stream.is_stale != request.stale {
             return Err(SqlError::fatal(
@@ -211,105 +297,88 @@ impl SqlService {
                 "a stream is stale always or never",
             ));
         }
-        if !request.transaction_id.is_empty() {
-            stream.transaction_id = Some(request.transaction_id);
+        if !request.transaction_id.is_empty() && request.rest.is_empty() {
+            stream.transaction_id = Some(request.transaction_id.clone());
         }
-        let is_cursor = call.batch.is_some();
-        let requests = call
-            .batch
-            .map_or(call.requests, |batch| vec![Request::Batch { batch }]);
-
-        let mut exchange = Exchange::new(&self.engine, &mut stream, view);
-        let outcomes = exchange.run(requests).await?;
-        let (is_closed, bytes) = (exchange.is_closed, RESPONSE_BYTES - exchange.room);
-        drop(exchange);
-        let idle = match request.caller {
-            // A person types slowly.
-            Some(Caller::Database(_)) => self.engine.limits.transaction_time,
-            _ => self.engine.limits.idle,
-        };
-        let baton = if is_closed {
-            self.streams.recycle(stream);
-            None
-        } else {
-            Some(self.streams.park(stream, idle))
-        };
-        Ok(self
-            .sized(&name, bytes, move || encode(baton, outcomes, is_cursor))
-            .await)
+        Ok(stream)
     }
 
-    /// Finds the caller's database. A wrong token does not tell whether the database exists.
-    async fn authorize(&self, caller: Option<&Caller>) -> Result<Arc<SqlView>, SqlError> {
-        match caller.ok_or_else(unauthorized)? {
-            Caller::Database(name) => operator::find(&self.engine, name).await,
-            Caller::Token(token) => {
-                let (name, _) = token.split_once('.').ok_or_else(unauthorized)?;
-                let view = self.engine.view(name).await?;
-                let hash = Sha256::digest(token);
-                view.filter(|view| store::access(view.database(), &hash).is_some())
-                    .ok_or_else(unauthorized)
-            }
-        }
-    }
-
-    fn open(&self, database: &SqlDatabase, is_stale: bool) -> Result<Stream, SqlError> {
-        if let Some(spare) = self.streams.take_spare(database.id) {
-            return Ok(Stream { is_stale, ..spare });
-        }
-        let slot = self
-            .slots
-            .take(&Holder::User(database.name.as_str().into()), 1);
+    fn writer(&self, database: &SqlDatabase) -> Arc<Writer> {
         let mut writers = self.writers.lock();
         writers.retain(|_, writer| writer.strong_count() > 0);
         let writer = writers.get(&database.id).and_then(Weak::upgrade);
         let writer =
             writer.unwrap_or_else(|| Arc::new(Writer::new(Arc::clone(&self.engine), database)));
         writers.insert(database.id, Arc::downgrade(&writer));
-        Ok(Stream {
-            writer,
-            session: None,
-            transaction: None,
-            transaction_id: None,
-            texts: BTreeMap::new(),
-            is_stale,
-            _slot: slot.map_err(|_| overloaded())?,
-        })
+        writer
     }
 
-    /// Runs a job whose time follows `bytes`: here if it is brief, and otherwise on another thread.
-    async fn sized<T: Send + 'static>(
+    /// Lets a stream travel or wait. Returns its baton, and the name of its cursor's next piece.
+    async fn release(
         &self,
-        name: &str,
-        bytes: usize,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> T {
-        match bytes {
-            ..=BRIEF_BYTES => job(),
-            _ => self.engine.run(name, job).await,
-        }
+        mut stream: Stream,
+        is_closed: bool,
+        request: &SqlRequest,
+    ) -> (Option<String>, String) {
+        let has_rest = stream.cursor.is_some();
+        let name = match Holding::of(&request.rest) {
+            _ if is_closed => None,
+            // The first piece has told the client its baton.
+            Some(holding) => (has_rest || holding == Holding::Cursor).then(|| request.rest.clone()),
+            None => stream.holding().map(Holding::new_baton),
+        };
+        let baton = match &name {
+            _ if is_closed => None,
+            Some(name) if Holding::of(name) != Some(Holding::Rows) => Some(name.clone()),
+            _ => stream.traveller().map(|it| it.baton()),
+        };
+        let Some(name) = name else {
+            self.streams.recycle(stream);
+            return (baton, String::new());
+        };
+        let idle = self.engine.limits.idle;
+        self.streams.admit(&mut stream, idle).await;
+        stream.memory.take_if(|_| !has_rest);
+        let idle = match request.caller {
+            Some(Caller::Database(_)) => idle * SHELL_PATIENCE,
+            _ => idle,
+        };
+        self.streams.park(name.clone(), stream, idle);
+        (baton, if has_rest { name } else { String::new() })
     }
 }
 
-/// The body of the response: one object for a pipeline, and lines for a cursor.
-fn encode(baton: Option<String>, outcomes: Vec<Outcome>, is_cursor: bool) -> Bytes {
-    let mut reply = Reply {
-        baton,
-        base_url: None,
-        results: None,
-    };
-    if !is_cursor {
-        reply.results = Some(outcomes);
-        return json_line(&reply).into();
+/// What `caller` may do in `database`, if anything.
+pub(super) fn access(database: &SqlDatabase, caller: &Caller) -> Option<Mode> {
+    match caller {
+        Caller::Database(_) => Some(Mode::Write),
+        Caller::Token(token) => store::access(database, &Sha256::digest(token)),
     }
-    let mut lines = json_line(&reply);
-    for outcome in outcomes {
-        if let Outcome::Ok {
-            response: Response::Batch { result },
-        } = outcome
-        {
-            lines.extend(result.into_entries().iter().flat_map(json_line));
+}
+
+/// Finds the caller's database. A wrong token does not tell whether the database exists.
+pub(super) async fn authorize(
+    engine: &Engine,
+    caller: &Caller,
+) -> Result<(Arc<SqlView>, Mode), SqlError> {
+    let view = match caller {
+        Caller::Database(name) => operator::find(engine, name).await?,
+        Caller::Token(token) => {
+            let (name, _) = token.split_once('.').ok_or_else(unauthorized)?;
+            engine.view(name).await?.ok_or_else(unauthorized)?
         }
+    };
+    let mode = access(view.database(), caller).ok_or_else(unauthorized)?;
+    Ok((view, mode))
+}
+
+/// Runs a job whose time follows `bytes`: here if it is brief, and otherwise on another thread.
+pub(super) async fn sized<T: Send + 'static>(
+    bytes: usize,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    match bytes {
+        ..=BRIEF_BYTES => job(),
+        _ => runtime::blocking(job).await,
     }
-    lines.into()
 }

@@ -21,6 +21,7 @@ use crate::proto::store::SqlDatabase;
 use crate::runtime::{self, fault_point, watch};
 use crate::sql::{Layer, Pages, SqlError, Stack, patch};
 use crate::state::SqlView;
+use crate::transport::Holder;
 
 /// No transaction begins while the waiting group has more bytes of pages than this.
 const GROUP_BYTES: u64 = 1 << 20;
@@ -35,6 +36,8 @@ pub(super) struct Writer {
     engine: Arc<Engine>,
     pub(super) name: String,
     pub(super) database_id: u64,
+    /// The database, as the pools know it.
+    pub(super) holder: Holder,
     /// The lock is fair: writers get it in the order of their arrival.
     turn: Arc<tokio::sync::Mutex<()>>,
     queue: Mutex<Queue>,
@@ -46,8 +49,11 @@ struct Queue {
     view: Option<Arc<SqlView>>,
     flying: Option<Group>,
     waiting: Option<Group>,
-    /// Counts how often the groups were given up. A turn of an earlier count cannot commit.
-    resets: u64,
+    /// Rises when the groups are given up, and when another node has changed the database. A turn
+    /// of an earlier lineage cannot commit.
+    lineage: u64,
+    /// The newest committed version of this lineage.
+    version: u64,
     is_taken: bool,
     /// Counts the turns.
     turns: u64,
@@ -69,13 +75,19 @@ pub(super) struct Ticket {
 /// The right to run the next transaction. Dropping it passes it on.
 pub(super) struct Turn {
     writer: Arc<Writer>,
-    resets: u64,
+    lineage: u64,
     number: u64,
     _guard: OwnedMutexGuard<()>,
 }
 
-/// The state on which a transaction runs, and the ticket for its uncommitted part.
-pub(super) type Base = (Arc<dyn Pages>, Option<Ticket>);
+/// The state on which a transaction runs.
+pub(super) struct Base {
+    pub(super) pages: Arc<dyn Pages>,
+    /// Its committed part.
+    pub(super) view: Arc<SqlView>,
+    /// For the rest.
+    pub(super) ticket: Option<Ticket>,
+}
 
 impl Ticket {
     pub(super) async fn outcome(mut self) -> Result<(), SqlError> {
@@ -131,7 +143,11 @@ impl Queue {
             });
         }
         let newest = self.waiting.as_ref().unwrap_or(flying);
-        Ok(Some((pages, Some(newest.ticket()))))
+        Ok(Some(Base {
+            pages,
+            view: Arc::clone(view),
+            ticket: Some(newest.ticket()),
+        }))
     }
 
     /// Drops the view when nothing needs it, because it keeps old pages.
@@ -148,6 +164,7 @@ impl Writer {
             engine,
             name: database.name.clone(),
             database_id: database.id,
+            holder: Holder::User(database.name.as_str().into()),
             turn: Arc::default(),
             queue: Mutex::default(),
         }
@@ -176,20 +193,20 @@ impl Writer {
         if let Some(full) = full {
             let _ = full.outcome().await;
         }
-        let (resets, number, tip) = {
+        let (lineage, number, tip) = {
             let mut queue = self.queue.lock();
             let tip = queue.tip(seen)?;
             queue.is_taken = true;
             queue.turns += 1;
-            (queue.resets, queue.turns, tip)
+            (queue.lineage, queue.turns, tip)
         };
         runtime::observe(|| Event::SqlTurnTaken {
             database: self.database_id,
             turn: number,
         });
-        let turn = Turn {
+        let mut turn = Turn {
             writer: Arc::clone(&self),
-            resets,
+            lineage,
             number,
             _guard: guard,
         };
@@ -198,9 +215,34 @@ impl Writer {
         }
         // Only the holder of the turn can begin a group, so nothing is in flight meanwhile.
         let view = self.view().await?;
-        self.queue.lock().view = Some(Arc::clone(&view));
-        let pages: Arc<dyn Pages> = view;
-        Ok((turn, (pages, None)))
+        let mut queue = self.queue.lock();
+        queue.lineage += u64::from(queue.version != view.database().version);
+        (turn.lineage, queue.version) = (queue.lineage, view.database().version);
+        queue.view = Some(Arc::clone(&view));
+        Ok((
+            turn,
+            Base {
+                pages: view.clone(),
+                view,
+                ticket: None,
+            },
+        ))
+    }
+
+    /// Whether a transaction has the turn.
+    pub(super) fn is_taken(&self) -> bool {
+        self.turn.try_lock().is_err()
+    }
+
+    /// Whether only the commits of this node lead from a base of `lineage` to `database`. That base
+    /// was then the newest state at some time after its turn began.
+    pub(super) fn has_made(&self, database: &SqlDatabase, lineage: u64) -> bool {
+        let queue = self.queue.lock();
+        let is_flying = queue
+            .flying
+            .as_ref()
+            .is_some_and(|it| it.id == database.change_id);
+        queue.lineage == lineage && (database.version <= queue.version || is_flying)
     }
 
     /// Proposes group after group, until none waits.
@@ -217,8 +259,10 @@ impl Writer {
             if let Some(landed) = queue.flying.take() {
                 landed.end(outcome);
             }
-            if queue.view.is_none() {
-                queue.resets += 1;
+            if let Some(after) = &queue.view {
+                queue.version = after.database().version;
+            } else {
+                queue.lineage += 1;
                 if let Some(waiting) = queue.waiting.take() {
                     waiting.end(Err(not_committed()));
                 }
@@ -260,6 +304,11 @@ impl Writer {
 }
 
 impl Turn {
+    /// For [`Writer::has_made`].
+    pub(super) fn lineage(&self) -> u64 {
+        self.lineage
+    }
+
     /// Adds the changes of the transaction to a group, and passes the turn on.
     ///
     /// # Errors
@@ -270,7 +319,7 @@ impl Turn {
             turn: self.number,
         });
         let mut queue = self.writer.queue.lock();
-        let view = queue.view.clone().filter(|_| queue.resets == self.resets);
+        let view = queue.view.clone().filter(|_| queue.lineage == self.lineage);
         let view = view.ok_or_else(not_committed)?;
         if let Some(waiting) = &mut queue.waiting {
             Arc::make_mut(&mut waiting.layer).absorb(layer);

@@ -22,8 +22,8 @@ const LARGE_BYTES: u64 = 560_000;
 
 /// The requests of a long transaction, and the pause after each. A node allows 30 s and 1 s.
 const LONG: (usize, Duration) = (30, Duration::from_millis(500));
-/// The longest pause between two transactions of a stream. A node allows 60 s.
-const LONGEST_PAUSE: Duration = Duration::from_secs(50);
+/// The longest pause between two transactions of a stream.
+const LONGEST_PAUSE: Duration = Duration::from_secs(90);
 
 /// The pause of a client that only reads.
 const READ_EVERY: Duration = Duration::from_millis(400);
@@ -167,7 +167,7 @@ impl Client {
             (call.operation.function, call.id) = ("outcome".into(), Some(id));
             call.operation.input = i64::from(id).into();
             call.takes_turn = true;
-            call.stream_used = self.stream.used.replace(call.span().0);
+            call.stream_used = self.stream.used.take();
             let committed = self.stream.outcome(id).await;
             self.end(call, committed.map(Value::from), false);
             return;
@@ -226,7 +226,7 @@ impl Client {
         let has_own_stream = call.is_stale || call.id.is_some();
         let closes = has_own_stream || self.one_in(8);
         let kept = has_own_stream.then(|| self.take_stream());
-        call.stream_used = self.stream.used.replace(call.span().0);
+        call.stream_used = self.stream.used.take();
         let mut has_ended = false;
         let sent = self.send(&mut call, &transaction, closes, &mut has_ended);
         let result = Box::pin(sent).await.map(|()| transaction.output(&call));
@@ -247,14 +247,16 @@ impl Client {
         closes: bool,
         has_ended: &mut bool,
     ) -> Result<(), Error> {
-        // A plain BEGIN takes the write turn, also if nothing is written.
-        let may_take_turn = !self.is_reader && transaction.function != "audit";
-        let begin = match transaction.writes || self.one_in(2) && may_take_turn {
-            true => "BEGIN",
-            false => "BEGIN TRANSACTION READONLY",
+        let may_take_turn = !self.is_reader && !call.is_stale && !call.is("audit");
+        let begin = match self.random.below(3) {
+            0 if may_take_turn => "BEGIN IMMEDIATE",
+            1 if !transaction.writes => "BEGIN TRANSACTION READONLY",
+            _ => "BEGIN",
         };
-        call.takes_turn = transaction.writes
-            || begin == "BEGIN" && !call.is_stale && transaction.style != Style::Single;
+        let is_immediate = begin == "BEGIN IMMEDIATE" && transaction.style != Style::Single;
+        call.takes_turn = transaction.writes || is_immediate;
+        call.upgrades =
+            transaction.writes && !is_immediate && transaction.statements[0].starts_with("SELECT");
         let statements = &transaction.statements[..];
         let (before, rest, after) = match transaction.style {
             Style::Single => (None, statements.to_vec(), None),
@@ -299,7 +301,12 @@ impl Client {
             is_stale: call.is_stale,
             id: call.id,
             closes,
+            is_cursor: !call.takes_turn && !closes && !call.is("audit") && self.one_in(3),
         };
+        if head.is_cursor {
+            self.stream.used = Some(call.span().0);
+        }
+        call.may_commit = head.is_cursor || call.takes_turn;
         call.nodes.insert(self.stream.port.host);
         let response = self.stream.batch(&all, head).await;
         let results = response.as_deref().unwrap_or_default();

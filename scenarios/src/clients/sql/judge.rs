@@ -1,7 +1,7 @@
 //! The verdict over the calls of a run. The first check that does not pass decides.
 //!
 //! 1. Each error is one that its call may get, and an outage has [an excuse](super::outages).
-//!    No client hears "locked".
+//!    Only a transaction that reads before it writes hears "locked", and only beside a writer.
 //! 2. The checkers of `jepsen-style` find the lists strictly serializable, and the total constant.
 //! 3. The table of commits has each acknowledged commit once, and no failed one. It agrees with all
 //!    that was said about transaction ids, and with real time.
@@ -130,6 +130,8 @@ fn errors(record: &Record, call: &Call) -> Result<(), Report> {
         };
     };
     let is_allowed = match code.as_str() {
+        "SQLITE_BUSY" | "SQLITE_BUSY_SNAPSHOT" => call.upgrades && record.had_rival(call),
+        "OUTCOME_UNKNOWN" if !call.may_commit => false,
         _ if message.contains("locked") || message.contains("busy") => false,
         "ALREADY_COMMITTED" | "GIVEN_UP" => call.id.is_some(),
         // The shadow knows whether the account had too little.

@@ -47,6 +47,18 @@ impl Record {
         call.is_stale && (is_early || self.is_excused(call, "UNAVAILABLE"))
     }
 
+    /// Whether another transaction may have had the turn, or may have committed, during a call.
+    pub(super) fn had_rival(&self, call: &Call) -> bool {
+        let (began, ended) = call.span();
+        let is_rival = |other: &Call| {
+            let (from, to) = other.span();
+            other.takes_turn && from < ended && (to > began || other.is_lost)
+        };
+        self.calls
+            .iter()
+            .any(|other| other.number() != call.number() && is_rival(other))
+    }
+
     /// Whether other transactions may have had the write turn until the client's timeout. A lost
     /// transaction keeps the turn for [`IDLE`]. Two timeouts never excuse each other.
     fn was_queued(&self, call: &Call) -> bool {

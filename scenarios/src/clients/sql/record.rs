@@ -71,10 +71,14 @@ pub(super) struct Call {
     pub(super) script: Script,
     /// The nodes that got its requests.
     pub(super) nodes: BTreeSet<HostId>,
-    /// When the call before it on its stream began.
+    /// When the call before it on its stream began, if that may have left the stream on one node.
     pub(super) stream_used: Option<Time>,
     /// Whether it may have taken the write turn of the clients' database.
     pub(super) takes_turn: bool,
+    /// Whether it reads before it takes the turn.
+    pub(super) upgrades: bool,
+    /// Whether a node may believe that it commits something.
+    pub(super) may_commit: bool,
     /// Whether its client has lost or left the stream, perhaps inside a transaction.
     pub(super) is_lost: bool,
 }
@@ -103,6 +107,8 @@ impl Call {
             nodes: BTreeSet::new(),
             stream_used: None,
             takes_turn: false,
+            upgrades: false,
+            may_commit: true,
             is_lost: false,
         }
     }

@@ -37,7 +37,7 @@ const STATEMENTS: [&str; 23] = [
 ];
 
 /// Shows whether a session has kept anything of another client.
-const SESSION: &str = "SELECT 'a' LIKE 'A', last_insert_rowid()";
+const SESSION: &str = "SELECT 'a' LIKE 'A', last_insert_rowid(), changes(), total_changes()";
 
 /// The places of the statements that write.
 const WRITES: std::ops::Range<usize> = 9..17;

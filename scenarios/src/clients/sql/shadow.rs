@@ -71,6 +71,8 @@ fn repeat(
     });
     let (got, expected) = match (&statement.result, &expected) {
         (None, Ok(_)) => return Ok(()),
+        // The judge of errors knows the other transactions.
+        (Some(Err(code)), _) if code.starts_with("SQLITE_BUSY") => return Ok(()),
         (Some(got), _) if *got == expected => return Ok(()),
         (Some(Ok(got)), Ok(expected)) => {
             let same = got.iter().zip(expected).take_while(|(a, b)| a == b).count();

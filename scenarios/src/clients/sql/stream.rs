@@ -18,7 +18,7 @@ pub(super) struct Stream {
     pub(super) port: SqlPort,
     token: String,
     baton: Value,
-    /// When the last call on this stream began.
+    /// When the last call on this stream began, if it may have left the stream on one node.
     pub(super) used: Option<u64>,
 }
 
@@ -29,6 +29,8 @@ pub(super) struct Head {
     pub(super) id: Option<u32>,
     /// Whether the stream ends with the request.
     pub(super) closes: bool,
+    /// Whether a batch is sent as a cursor.
+    pub(super) is_cursor: bool,
 }
 
 impl Stream {
@@ -63,6 +65,15 @@ impl Stream {
             "condition": {"type": "and", "conds": [has_failed, is_open]},
             "stmt": {"sql": "ROLLBACK"},
         }));
+        if head.is_cursor {
+            let mut results = self.cursor(steps, head).await?;
+            let failure = results.iter().position(Result::is_err);
+            results.truncate(failure.map_or(statements.len(), |place| place + 1));
+            let is_whole = failure.is_some() || results.len() == statements.len();
+            return is_whole
+                .then_some(results)
+                .ok_or_else(|| error(&"a cursor ends early".into()));
+        }
         let request = json!({"type": "batch", "batch": {"steps": steps}});
         let response = self.request(request, head).await?;
         let mut results = Vec::new();
@@ -73,6 +84,31 @@ impl Stream {
             };
             results.push(Ok(rows));
         }
+        Ok(results)
+    }
+
+    /// Returns the results of the steps that have run.
+    async fn cursor(
+        &mut self,
+        steps: Vec<Value>,
+        head: Head,
+    ) -> Result<Vec<Result<Rows, Error>>, Error> {
+        let body = self.post(json!({"batch": {"steps": steps}}), head).await?;
+        let lines = body.as_str().ok_or_else(|| error(&body))?.lines();
+        let (mut results, mut seen, mut baton) = (Vec::new(), Vec::new(), Value::Null);
+        for mut line in lines.map(|it| it.parse::<Value>().unwrap_or_default()) {
+            match line["type"].as_str() {
+                None => baton = line["baton"].take(),
+                Some("step_begin") => seen.clear(),
+                Some("row") => seen.push(line["row"].take()),
+                Some("step_end") => {
+                    results.push(rows(&json!({"rows": seen})).ok_or_else(|| error(&line)));
+                }
+                Some("step_error") => results.push(Err(error(&line["error"]))),
+                Some(_) => return Err(error(&line["error"])),
+            }
+        }
+        self.baton = baton;
         Ok(results)
     }
 
@@ -99,16 +135,18 @@ impl Stream {
         head: Head,
     ) -> Result<Value, Error> {
         requests.extend(head.closes.then(|| json!({"type": "close"})));
-        let pipeline = json!({"baton": self.baton.take(), "requests": requests});
-        let sent = self
-            .port
-            .post(&self.token, head.is_stale, head.id, &pipeline);
-        let body = sent.await.map_err(|status| match was_not_sent(&status) {
-            true => Error::new(NOT_SENT, status.message()),
-            false => Error::new(NO_RESPONSE, status.message()),
-        })?;
+        let body = self.post(json!({"requests": requests}), head).await?;
         self.baton = body["baton"].clone();
         body.get("results").cloned().ok_or_else(|| error(&body))
+    }
+
+    async fn post(&mut self, mut body: Value, head: Head) -> Result<Value, Error> {
+        body["baton"] = self.baton.take();
+        let sent = self.port.post(&self.token, head.is_stale, head.id, &body);
+        sent.await.map_err(|status| match was_not_sent(&status) {
+            true => Error::new(NOT_SENT, status.message()),
+            false => Error::new(NO_RESPONSE, status.message()),
+        })
     }
 }
 

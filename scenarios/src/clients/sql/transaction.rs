@@ -159,6 +159,10 @@ impl Transaction {
                 format!("UPDATE accounts SET balance = balance + {amount} WHERE id = {to}"),
                 format!("UPDATE accounts SET balance = balance - {amount} WHERE id = {from}"),
             ],
+            // A write on an old snapshot would lose an update.
+            Style::Interactive if random.below(2) == 0 => {
+                vec![LENGTH.to_owned(), balances(), entry(number)]
+            }
             Style::Interactive => vec![entry(number), balances()],
         };
         let fields = [("from", from), ("to", to), ("amount", amount)];

@@ -34,7 +34,7 @@ const LAST_JOBS: Duration = Duration::from_secs(5);
 /// How long `--prepare` waits until the cluster has stored this node's settings of Kubernetes.
 const SEAT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of threads for blocking work: as many for the node as for its clients, and as many
-/// for SQL. They start on demand and end when idle. Each database has a thread of its own besides.
+/// for SQL. They start on demand and end when idle. Each SQL database may use two further ones.
 const BLOCKING_THREADS: usize = 3 * CLIENT_SCANS;
 
 /// The long help of `quorate start`.
@@ -268,7 +268,7 @@ where
         }
     };
     let runtime = runtime
-        .max_blocking_threads(BLOCKING_THREADS)
+        .max_blocking_threads(BLOCKING_THREADS + 2 * config.node.sql.limits.databases)
         .thread_stack_size(quorate::sql::THREAD_STACK_BYTES)
         .enable_all()
         .build()

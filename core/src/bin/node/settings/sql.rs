@@ -41,6 +41,13 @@ pub(crate) fn check(settings: &Settings, errors: &mut Vec<String>) -> SqlConfig 
     if let Some(steps) = within("--sql-max-steps", settings.sql_max_steps, 1000..=1 << 40) {
         limits.steps = steps;
     }
+    if let Some(mib) = within(
+        "--sql-max-response-mib",
+        settings.sql_max_response_mib,
+        1..=256,
+    ) {
+        limits.response_bytes = (mib as usize) << 20;
+    }
     if let Some(ms) = within("--sql-idle-ms", settings.sql_idle_ms, 1..=3_600_000) {
         limits.idle = Duration::from_millis(ms);
     }

@@ -88,13 +88,16 @@ pub(crate) struct Settings {
     /// The most pages that one SQL transaction changes, in MiB [default: the whole database]
     #[arg(long, env = "QUORATE_SQL_MAX_TRANSACTION_MIB", value_name = "MIB")]
     pub(crate) sql_max_transaction_mib: Option<u64>,
-    /// The most steps of SQLite in one statement [default: 100000000]
+    /// The most steps of SQLite in one statement [default: only time limits it]
     #[arg(long, env = "QUORATE_SQL_MAX_STEPS", value_name = "N")]
     pub(crate) sql_max_steps: Option<u64>,
-    /// The longest pause of a client inside an SQL transaction [default: 5000]
+    /// The largest response to a pipeline of SQL. A cursor has no such limit [default: 10]
+    #[arg(long, env = "QUORATE_SQL_MAX_RESPONSE_MIB", value_name = "MIB")]
+    pub(crate) sql_max_response_mib: Option<u64>,
+    /// The longest pause of a client inside an SQL transaction that writes [default: 5000]
     #[arg(long, env = "QUORATE_SQL_IDLE_MS", value_name = "MS")]
     pub(crate) sql_idle_ms: Option<u64>,
-    /// The longest SQL transaction [default: 30000]
+    /// The longest SQL transaction [default: 600000]
     #[arg(long, env = "QUORATE_SQL_TRANSACTION_MS", value_name = "MS")]
     pub(crate) sql_transaction_ms: Option<u64>,
     /// How the other nodes reach this one, the best address first, separated by commas [default:
@@ -282,6 +285,7 @@ impl Settings {
             sql_max_transaction_mib: self
                 .sql_max_transaction_mib
                 .or(those.sql_max_transaction_mib),
+            sql_max_response_mib: self.sql_max_response_mib.or(those.sql_max_response_mib),
             sql_max_steps: self.sql_max_steps.or(those.sql_max_steps),
             sql_idle_ms: self.sql_idle_ms.or(those.sql_idle_ms),
             sql_transaction_ms: self.sql_transaction_ms.or(those.sql_transaction_ms),
