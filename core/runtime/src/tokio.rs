@@ -83,7 +83,12 @@ impl Runtime for TokioRuntime {
         Box::pin(async move {
             let listener = match socket_path(address) {
                 Some(path) => SocketFile::listen(path)?,
-                None => TokioListener::Tcp(TcpListener::bind(address).await?),
+                None => {
+                    let listener = TcpListener::bind(address).await?;
+                    // tokio's backlog of 128 loses a burst. The kernel lowers this to its limit.
+                    rustix::net::listen(&listener, i32::MAX)?;
+                    TokioListener::Tcp(listener)
+                }
             };
             Ok(Box::new(listener) as _)
         })

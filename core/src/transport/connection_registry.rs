@@ -2,10 +2,13 @@
 //!
 //! A newcomer is not refused because others have taken all room. A connection is cut instead: the
 //! oldest one of the holder that has the most. The holder of a connection is its member or its
-//! user, and otherwise the address that it comes from.
+//! user, and otherwise the address that it comes from. A listener can also let the newcomer
+//! wait, while it [asks](ConnectionRegistry::ask_for_room) other connections to end.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -28,6 +31,11 @@ const MOST_REASONS: usize = 64;
 /// Connections without an owner may fill one part in this many of a full listener. Within that part
 /// they are safe, so that a newcomer has time to show who it is.
 const NEWCOMERS_PART: usize = 8;
+
+/// How long a connection that was asked for its room may stay without a request, and with one.
+/// A client in use sends a request meanwhile, and the response tells it that the connection ends.
+const IDLE_GRACE: Duration = Duration::from_secs(1);
+const BUSY_GRACE: Duration = Duration::from_secs(120);
 
 /// How a connection has to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +72,10 @@ struct Open {
     stop: oneshot::Sender<Ending>,
     address: Holder,
     owner: Owner,
+    /// The connection and each of its requests in progress have a strong reference.
+    activity: Weak<AtomicU64>,
+    /// When the connection was asked for its room.
+    asked: Option<Instant>,
 }
 
 /// The rate limiter for log lines about rejected handshakes.
@@ -151,6 +163,8 @@ impl ConnectionRegistry {
             stop: sender,
             address,
             owner: Owner::default(),
+            activity: Weak::new(),
+            asked: None,
         };
         connections.open.insert(number, open);
         connections.handshakes.insert(number);
@@ -172,6 +186,48 @@ impl ConnectionRegistry {
         let victim = victim.or_else(|| greediest(&unowned));
         connections.cut(victim);
         victim.is_some()
+    }
+
+    /// Asks some more connections of a full listener to end: those without an owner first, and then
+    /// the oldest of the holder that has the most. Ends those whose time of grace is over.
+    pub(super) fn ask_for_room(&self, now: Instant) {
+        let mut connections = self.connections.lock();
+        let (mut counts, mut unasked, mut overdue) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let part = connections.open.len().div_ceil(NEWCOMERS_PART);
+        for (number, open) in connections.open.iter_mut().rev() {
+            let is_owned = open.owner.get().is_some();
+            let is_busy = is_owned && open.activity.strong_count() > 1;
+            let grace = if is_busy { BUSY_GRACE } else { IDLE_GRACE };
+            let newer = counts.entry(open.holder().clone()).or_insert(0_usize);
+            *newer += 1;
+            match open.asked {
+                Some(asked) => overdue.extend((now.since(asked) >= grace).then_some(*number)),
+                None => unasked.push(((is_owned, Reverse(*newer)), open)),
+            }
+        }
+        unasked.sort_by_key(|(rank, _)| *rank);
+        for (_, open) in unasked.into_iter().take(part) {
+            open.asked = Some(now);
+        }
+        for number in overdue {
+            connections.end(number, Ending::Drain);
+        }
+    }
+
+    /// Whether a connection should end after its next response.
+    pub(super) fn is_asked(&self, number: u64) -> bool {
+        self.connections
+            .lock()
+            .open
+            .get(&number)
+            .is_some_and(|open| open.asked.is_some())
+    }
+
+    /// Lets the registry see whether a connection has a request in progress.
+    pub(super) fn watch(&self, number: u64, activity: Weak<AtomicU64>) {
+        if let Some(open) = self.connections.lock().open.get_mut(&number) {
+            open.activity = activity;
+        }
     }
 
     /// Notes that a connection has finished its handshake. Ends the oldest connection of a member
@@ -368,6 +424,24 @@ mod tests {
             assert!(registry.make_room(&Holder::address("a")));
             assert_eq!(ended(&mut stops), [(place, Ending::Cut)]);
         }
+    }
+
+    #[test]
+    fn a_waiting_newcomer_ends_strangers_first_and_lets_a_request_finish() {
+        let registry = registry(1);
+        let user = |name: &str| Some(Holder::User(name.into()));
+        let stops = (0..).zip([user("ann"), user("ann"), user("ann"), None]);
+        let mut stops: Vec<_> = stops.map(|(at, it)| open(&registry, at, "a", it)).collect();
+        let requests = std::sync::Arc::default();
+        let _request = std::sync::Arc::clone(&requests);
+        for number in [0, 3] {
+            registry.watch(number, std::sync::Arc::downgrade(&requests));
+        }
+        let rounds = [0, 1, 2, 3, 4, 121].map(|second| {
+            registry.ask_for_room(at(second));
+            ended(&mut stops).first().map(|(place, _)| *place)
+        });
+        assert_eq!(rounds, [None, Some(3), None, Some(1), Some(2), Some(0)]);
     }
 
     #[test]

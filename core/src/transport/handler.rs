@@ -103,6 +103,12 @@ pub trait Handler: Send + Sync + 'static {
         request: Request,
     ) -> BoxFuture<'static, Response>;
 
+    /// Whether a new connection waits at a full listener until another one has finished its
+    /// requests. Otherwise one of them is cut at once, which suits calls that last for days.
+    fn lets_newcomers_wait(&self) -> bool {
+        false
+    }
+
     /// Hears that the listener has cut or refused a connection for lack of room.
     fn note_listener_full(&self) {}
 }

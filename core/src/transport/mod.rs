@@ -11,6 +11,7 @@
 //! | `connection_registry.rs` | the open connections of a listener, and which of them makes room |
 //! | `session.rs` | the life of one connection |
 //! | `http2.rs` | its requests and responses over HTTP/2 |
+//! | `websocket.rs` | [`WebSocket`]: its messages after an upgrade |
 //! | `inbox.rs` | the bytes of a request that its handler has not read yet |
 //! | `write_buffer.rs` | sends the frames of several requests in one system call, and paces reads |
 //! | `pool.rs` | [`Pool`]: a resource of which each [`Holder`] gets a share |
@@ -60,6 +61,7 @@ mod shortages;
 #[cfg(test)]
 mod tests;
 mod tracked;
+mod websocket;
 mod write_buffer;
 
 pub use body::Body;
@@ -74,10 +76,12 @@ pub use messages::Messages;
 pub use outgoing::{Fragmented, Outgoing, Part};
 pub use pool::{Holder, Permit, Pool};
 pub use request_budget::{Bounds, Limits, UNCOUNTED_BYTES};
+pub use response_budget::ResponseBudget;
 pub use secure::{Dial, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
 pub use shortages::{Audience, Shortages};
 pub use tracked::{call_weight, hold_until_sent};
+pub use websocket::WebSocket;
 
 /// The paths of our own services begin with this. All others belong to the etcd API.
 pub const OWN_SERVICES: &str = "/quorate.";

@@ -60,10 +60,13 @@ struct State {
     used: usize,
     /// Has no entry for a holder without units.
     held: BTreeMap<Holder, usize>,
-    /// The holders that wait, in the order of their turns. None of them may take a unit.
-    waiting: VecDeque<(Holder, VecDeque<oneshot::Sender<Permit>>)>,
+    /// The holders that wait, in the order of their turns. None of their first calls fits.
+    waiting: VecDeque<(Holder, VecDeque<Waiter>)>,
     refused: Option<Instant>,
 }
+
+/// A call that waits, and the units that it needs.
+type Waiter = (oneshot::Sender<Permit>, usize);
 
 /// Units of a pool. They return to it when the permit is dropped.
 #[derive(Debug)]
@@ -96,21 +99,31 @@ impl Pool {
 
     /// Waits for one unit. Holders that wait take turns, however many calls each has queued.
     pub async fn turn(&self, holder: &Holder) -> Permit {
+        self.wait(holder, 1).await
+    }
+
+    /// As [`Self::turn`], for any number of units. The calls of one holder keep their order, so
+    /// small ones cannot starve a large one.
+    pub async fn wait(&self, holder: &Holder, units: usize) -> Permit {
         let granted = {
             let mut state = self.0.state.lock();
-            if self.add(&mut state, holder, 1) {
-                return self.permit(holder, 1);
+            let own = state.waiting.iter().find(|(other, _)| other == holder);
+            let is_first = own.is_none_or(|(_, queue)| queue.iter().all(|it| it.0.is_closed()));
+            if units == 0 || is_first && self.add(&mut state, holder, units) {
+                return self.permit(holder, units);
             }
             let (grant, granted) = oneshot::channel();
             match state.waiting.iter_mut().find(|(other, _)| other == holder) {
                 Some((_, queue)) => {
                     if queue.len() == queue.capacity() {
                         // Cancelled calls must not make the queue grow.
-                        queue.retain(|grant| !grant.is_closed());
+                        queue.retain(|(grant, _)| !grant.is_closed());
                     }
-                    queue.push_back(grant);
+                    queue.push_back((grant, units));
                 }
-                None => state.waiting.push_back((holder.clone(), [grant].into())),
+                None => state
+                    .waiting
+                    .push_back((holder.clone(), [(grant, units)].into())),
             }
             granted
         };
@@ -161,17 +174,18 @@ impl Pool {
         is_allowed || units == 0
     }
 
-    /// Counts a unit for the next waiting call that may have one.
+    /// Counts the units of the next waiting call that may have them.
     fn next_turn(&self, state: &mut State) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut place = 0;
         while let Some((holder, queue)) = state.waiting.get_mut(place) {
-            while queue.pop_front_if(|grant| grant.is_closed()).is_some() {}
+            while queue.pop_front_if(|(grant, _)| grant.is_closed()).is_some() {}
             let holder = holder.clone();
+            let units = queue.front().map_or(0, |(_, units)| *units);
             if queue.is_empty() {
                 state.waiting.remove(place);
-            } else if self.add(state, &holder, 1) {
+            } else if self.add(state, &holder, units) {
                 let (_, mut queue) = state.waiting.remove(place)?;
-                let turn = (queue.pop_front()?, self.permit(&holder, 1));
+                let turn = (queue.pop_front()?.0, self.permit(&holder, units));
                 if !queue.is_empty() {
                     state.waiting.push_back((holder, queue));
                 }
@@ -238,6 +252,16 @@ mod tests {
         let mut permit = pool.empty_permit(&Holder::Connection(number));
         while permit.grow(1).is_ok() {}
         permit
+    }
+
+    #[test]
+    fn a_small_call_waits_behind_a_large_one_of_its_holder() {
+        let (pool, holder) = (Pool::new(16, 0), Holder::Connection(1));
+        let permit = pool.take(&holder, 6).unwrap();
+        let mut calls = [7, 1].map(|units| Box::pin(pool.wait(&holder, units)));
+        assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
+        drop(permit);
+        assert_eq!(calls.map(|call| call.now_or_never().unwrap().units), [7, 1]);
     }
 
     #[test]

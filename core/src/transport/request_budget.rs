@@ -73,7 +73,7 @@ impl Limits {
         Self {
             requests: Semaphore::new(bounds.requests),
             beyond: Semaphore::new(1),
-            responses: ResponseBudget::new(&bounds),
+            responses: ResponseBudget::new(bounds.responses, bounds.write_deadline),
             received: Counter::default(),
             bounds,
         }

@@ -25,8 +25,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 use super::deadline::within;
-use super::request_budget::{Bounds, HEAD, UNCOUNTED_BYTES};
-use super::{ClientMemory, Outgoing};
+use super::request_budget::{HEAD, UNCOUNTED_BYTES};
+use super::{ClientMemory, Connection, Outgoing};
 use crate::etcd_error::EtcdError;
 use crate::metrics::Counter;
 use crate::runtime::{self, Instant};
@@ -44,7 +44,7 @@ const MAX_DEADLINES: u32 = 4;
 
 /// The budget for the responses of all connections.
 #[derive(Debug)]
-pub(super) struct ResponseBudget {
+pub struct ResponseBudget {
     shared: Arc<Allowance>,
     client_cap: usize,
     /// Numbers the responses in the order in which they got memory.
@@ -72,10 +72,12 @@ struct Grant {
 }
 
 impl ResponseBudget {
-    pub(super) fn new(bounds: &Bounds) -> Self {
+    /// A budget of `bytes`. A response may stay for `write_deadline` while others wait.
+    #[must_use]
+    pub fn new(bytes: usize, write_deadline: Duration) -> Self {
         Self {
-            shared: Allowance::new(bounds.responses, bounds.write_deadline),
-            client_cap: bounds.responses / 2,
+            shared: Allowance::new(bytes, write_deadline),
+            client_cap: bytes / 2,
             next_number: AtomicU64::new(0),
             sent: Counter::default(),
         }
@@ -100,16 +102,27 @@ impl ResponseBudget {
             self.sent.add(length as u64);
             let mut buffer = BytesMut::with_capacity(length);
             response.write_to(&mut buffer);
-            buffer
+            buffer.freeze()
         };
         if length <= HEAD + UNCOUNTED_BYTES {
-            return Ok(encoded().freeze());
+            return Ok(encoded());
         }
         // In a box, so that the future of a small response stays small.
         let reserved = Box::pin(self.reserve(length, client)).await;
         let mut counted = reserved.ok_or(NO_MEMORY)?;
         counted.buffer = encoded();
         Ok(Bytes::from_owner(counted))
+    }
+
+    /// Counts a response that is encoded already, until the last of the returned bytes is dropped.
+    /// `None` if the queue is full, or the wait is too long.
+    pub async fn count(&self, response: Bytes, connection: &Connection) -> Option<Bytes> {
+        if response.len() <= UNCOUNTED_BYTES {
+            return Some(response);
+        }
+        let mut counted = Box::pin(self.reserve(response.len(), &connection.memory)).await?;
+        counted.buffer = response;
+        Some(Bytes::from_owner(counted))
     }
 
     /// Takes memory from the client's share and from the budget. A response that is larger than a
@@ -144,7 +157,7 @@ impl ResponseBudget {
             (Arc::clone(allowance), permit)
         });
         Some(Counted {
-            buffer: BytesMut::new(),
+            buffer: Bytes::new(),
             number,
             permits,
         })
@@ -194,7 +207,7 @@ impl Allowance {
 /// The bytes of a large response. HTTP/2 keeps parts of them until they are sent, and the last part
 /// returns the memory.
 struct Counted {
-    buffer: BytesMut,
+    buffer: Bytes,
     number: u64,
     permits: [(Arc<Allowance>, OwnedSemaphorePermit); 2],
 }

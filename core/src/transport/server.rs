@@ -86,8 +86,8 @@ impl Windows {
 pub struct ServerOptions {
     /// The listener's name in the log.
     pub name: &'static str,
-    /// The most connections. A further one cuts another or is closed (`connection_registry.rs`).
-    /// The limit on open files must be well above.
+    /// The most connections. A further one cuts another, is closed, or waits
+    /// (`connection_registry.rs`). The limit on open files must be well above.
     pub max_connections: u32,
     /// The most connections of one member. A further one ends the member's oldest: after a broken
     /// network a member dials again, and its old connections are dead.
@@ -124,6 +124,9 @@ pub struct ServerOptions {
 /// The pause after a failed accept. Most likely no file descriptor is left, and a retry at once
 /// would waste CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a full listener asks for room while a newcomer waits.
+const ASKING_PAUSE: Duration = Duration::from_millis(250);
 
 /// The least time between two log lines about the same problem. A problem may recur with every
 /// connection.
@@ -178,7 +181,7 @@ pub fn serve(
 
 /// Accepts connections for ever.
 async fn accept(server: &Arc<Server>, listener: &dyn Listener, slots: &Arc<Semaphore>) {
-    let mut number = 0;
+    let (mut number, mut next_asking) = (0, runtime::now());
     let (mut failure, mut shortage) = (LastLogged::default(), LastLogged::default());
     loop {
         let accepted = match listener.accept().await {
@@ -203,7 +206,15 @@ async fn accept(server: &Arc<Server>, listener: &dyn Listener, slots: &Arc<Semap
                     "too many connections: some are cut or refused"
                 );
             }
-            if !server.registry.make_room(&address) {
+            if server.handler.lets_newcomers_wait() {
+                while runtime::timeout(next_asking.since(runtime::now()), slots.acquire())
+                    .await
+                    .is_err()
+                {
+                    server.registry.ask_for_room(runtime::now());
+                    next_asking = runtime::now() + ASKING_PAUSE;
+                }
+            } else if !server.registry.make_room(&address) {
                 continue;
             }
         }

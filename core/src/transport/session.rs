@@ -7,12 +7,12 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::pin::pin;
-use std::sync::Arc;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::FutureExt as _;
-use http::header::CONTENT_TYPE;
+use http::header::{CONNECTION, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
@@ -29,6 +29,7 @@ use super::hyper_rt::RuntimeTimer;
 use super::protocol_sniff::{self, Protocol};
 use super::server::Server;
 use super::tracked::Tracked;
+use super::websocket::{Upgrade, WebSocket};
 use super::{
     Body, Connection, Http1, OWN_SERVICES, Permit, Request, RequestBody, Response, Strangers,
     Windows, call_weight, deadline, grpc,
@@ -80,11 +81,13 @@ pub(super) async fn run(
     }
     let session = Session {
         server,
+        number,
         connection,
         activity: Arc::default(),
         refusals: Arc::default(),
         strangers,
     };
+    registry.watch(number, Arc::downgrade(&session.activity));
     let (connection, remote) = (&session.connection, &session.connection.remote);
     let served = async {
         match (protocol, options.http1) {
@@ -114,6 +117,7 @@ pub(super) async fn run(
 
 struct Session<'a> {
     server: &'a Server,
+    number: u64,
     connection: Arc<Connection>,
     /// The number of requests so far. Each request in progress holds a clone.
     activity: Arc<AtomicU64>,
@@ -127,7 +131,7 @@ impl Session<'_> {
     async fn http2(
         &self,
         stream: impl Stream,
-        stop: oneshot::Receiver<Ending>,
+        mut stop: oneshot::Receiver<Ending>,
     ) -> Result<(), h2::Error> {
         let options = &self.server.options;
         let mut settings = Settings {
@@ -152,7 +156,7 @@ impl Session<'_> {
             (options, settings),
             respond,
             &self.refusals,
-            self.ending(stop),
+            self.ending(&mut stop),
         )
         .await
     }
@@ -160,32 +164,63 @@ impl Session<'_> {
     async fn http1(
         &self,
         stream: impl Stream,
-        stop: oneshot::Receiver<Ending>,
+        mut stop: oneshot::Receiver<Ending>,
     ) -> hyper::Result<()> {
         let options = &self.server.options;
         let mut builder = http1::Builder::new();
         builder
             .timer(RuntimeTimer)
             .auto_date_header(false)
-            .header_read_timeout(options.handshake_timeout)
+            // hyper counts this from the end of the last response.
+            .header_read_timeout(options.idle_timeout)
             .max_buf_size((options.max_header_bytes as usize).max(HTTP1_BUFFER_MIN));
+        let upgrade = &OnceLock::new();
         let service = service_fn(|request: http::Request<Incoming>| {
             let cancelled = |error: hyper::Error| Status::cancelled(error.to_string());
             let request = request.map(|body| RequestBody::new(body.map_err(cancelled)));
-            self.respond(request).map(Ok::<_, Infallible>)
+            self.respond(request).map(move |mut response| {
+                if let Some(next) = response.extensions_mut().remove::<Upgrade>() {
+                    upgrade.get_or_init(|| next);
+                } else if self.server.registry.is_asked(self.number) {
+                    response
+                        .headers_mut()
+                        .insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            })
         });
-        let mut http = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let mut http = builder.serve_connection(TokioIo::new(stream), service);
         let ending = tokio::select! {
             biased;
-            ended = http.as_mut() => return ended,
-            ending = self.ending(stop) => ending,
+            ended = &mut http => ended.map(|()| None)?,
+            ending = self.ending(&mut stop) => Some(ending),
+            () = self.no_first_request() => Some(Ending::Cut),
         };
-        if ending == Ending::Cut {
-            return Ok(());
+        if ending == Some(Ending::Drain) {
+            Pin::new(&mut http).graceful_shutdown();
+            let drained = runtime::timeout(options.drain_timeout, &mut http).await;
+            return drained.unwrap_or(Ok(()));
         }
-        http.as_mut().graceful_shutdown();
-        let drained = runtime::timeout(options.drain_timeout, http).await;
-        drained.unwrap_or(Ok(()))
+        if let (None, Some(serve)) = (ending, upgrade.get()) {
+            let (parts, activity) = (http.into_parts(), Arc::downgrade(&self.activity));
+            let socket = WebSocket::new(parts.io.into_inner(), parts.read_buf, activity);
+            // A socket has no idle timeout, because its clients do not connect again by themselves.
+            let stop = stop.map(drop).shared();
+            tokio::select! {
+                biased;
+                () = serve(socket, Box::pin(stop.clone())) => {}
+                () = stop.then(|()| runtime::sleep(options.drain_timeout)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes if the head of the first request takes longer than a handshake may.
+    async fn no_first_request(&self) {
+        runtime::sleep(self.server.options.handshake_timeout).await;
+        if self.activity.load(Ordering::Relaxed) > 0 {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Serves one request within its deadline. The request keeps its slot until its response is
@@ -235,7 +270,7 @@ impl Session<'_> {
     }
 
     /// Completes when the connection has to end.
-    async fn ending(&self, stop: oneshot::Receiver<Ending>) -> Ending {
+    async fn ending(&self, stop: &mut oneshot::Receiver<Ending>) -> Ending {
         tokio::select! {
             biased;
             // An error means that the server is gone.

@@ -14,11 +14,7 @@ const CAP: usize = BUDGET / 2;
 const FAR: Duration = Duration::from_secs(3_600);
 
 fn budget(write_deadline: Duration) -> ResponseBudget {
-    ResponseBudget::new(&Bounds {
-        responses: BUDGET,
-        write_deadline,
-        ..crate::transport::tests::BOUNDS
-    })
+    ResponseBudget::new(BUDGET, write_deadline)
 }
 
 type Reserving<'a> = BoxFuture<'a, Option<Counted>>;

@@ -156,6 +156,27 @@ async fn idle_connection_is_closed_and_a_busy_one_is_not() {
 }
 
 #[tokio::test]
+async fn http1_may_pause_between_requests_but_not_before_the_first() {
+    let handshake_timeout = Duration::from_millis(300);
+    let server = TestServer::start(ServerOptions {
+        handshake_timeout,
+        ..options()
+    })
+    .await;
+    for (first, pages) in [("GET /page HTTP/1.1\r\n\r\nGET", 2), ("GET", 0)] {
+        let mut stream = runtime::connect(&server.address).await.unwrap();
+        stream.write_all(first.as_bytes()).await.unwrap();
+        runtime::sleep(2 * handshake_timeout).await;
+        let _ = stream
+            .write_all(b" /page HTTP/1.1\r\nConnection: close\r\n\r\n")
+            .await;
+        let mut responses = String::new();
+        let _ = stream.read_to_string(&mut responses).await;
+        assert_eq!(responses.matches("a page").count(), pages);
+    }
+}
+
+#[tokio::test]
 async fn http1_gets_pages_where_it_is_served() {
     let server = TestServer::start(options()).await;
     let mut stream = runtime::connect(&server.address).await.unwrap();
