@@ -23,10 +23,11 @@ use crate::exit::{Context, Exit, Failure};
 
 /// The largest number of commands that are served at the same time.
 const MOST_CONNECTIONS: usize = 32;
-/// Requests hold only a few strings.
-const MESSAGE_BYTES: usize = 64 * 1024;
-/// The longest life of a connection. Each command makes one call; `--wait-ready` connects again.
-const CONNECTION_LIFE: Duration = Duration::from_secs(120);
+/// The largest requests are statements of the SQL shell, which have a lower limit of their own.
+const MESSAGE_BYTES: usize = 32 << 20;
+/// A silent command gets a ping after this time, and as long to respond. A statement or an import
+/// may take much longer.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Serves commands until the process ends. The socket file stays behind, and the next start
 /// replaces it.
@@ -64,8 +65,7 @@ async fn accept(listener: UnixListener, admin: Arc<AdminService>) {
             Ok((stream, _)) if is_ours(&stream) => {
                 let admin = Arc::clone(&admin);
                 tokio::spawn(async move {
-                    let served = tokio::time::timeout(CONNECTION_LIFE, converse(stream, admin));
-                    drop(served.await);
+                    converse(stream, admin).await;
                     drop(place);
                 });
             }
@@ -87,6 +87,12 @@ fn is_ours(stream: &UnixStream) -> bool {
 }
 
 async fn converse(stream: UnixStream, admin: Arc<AdminService>) {
+    if tokio::time::timeout(KEEPALIVE, stream.readable())
+        .await
+        .is_err()
+    {
+        return;
+    }
     let connection = Arc::new(Connection::new("admin".to_owned(), Peer::ANONYMOUS));
     let service = service_fn(move |request: http::Request<Incoming>| {
         let request = request.map(RequestBody::new);
@@ -97,6 +103,8 @@ async fn converse(stream: UnixStream, admin: Arc<AdminService>) {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
+        .keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
         .max_concurrent_streams(8)
         .max_header_list_size(16 * 1024);
     let served = builder.serve_connection(TokioIo::new(stream), service);

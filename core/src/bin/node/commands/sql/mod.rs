@@ -1,9 +1,12 @@
 //! `quorate sql`: the SQL databases, through the node on this machine.
 //!
 //! * `shell`: runs statements; `format`: prints their rows
+//! * `stream`: sends one statement; `dot`: the commands that begin with a dot
 
+mod dot;
 mod format;
 mod shell;
+mod stream;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -55,6 +58,8 @@ pub(crate) enum Command {
     /// Create a database from a SQLite file, and print its token. The node's process reads it.
     Import(Transfer),
     /// Run statements: those of the argument, or those from standard input.
+    ///
+    /// `.tables`, `.schema` and `.dump` work as in `sqlite3`, each with an optional LIKE pattern.
     Shell(shell::Arguments),
 }
 
