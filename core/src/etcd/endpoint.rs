@@ -15,7 +15,7 @@
 
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN};
+use http::header::{HOST, ORIGIN, UPGRADE};
 use http::uri::Authority;
 use http::{HeaderValue, Method as Verb, Response, Version};
 use tonic::Status;
@@ -125,8 +125,9 @@ impl AllowedHosts {
     pub fn refuse_web_page(&self, request: &Request) -> Option<Response<Body>> {
         let host = request.headers().get(HOST);
         let is_local = |host: &HeaderValue| !host.as_bytes().contains(&b'.');
-        let is_post = request.method() == Verb::POST;
-        let is_foreign = |host| !(self.has(host) || is_post && is_local(host));
+        let needs_origin =
+            request.method() == Verb::POST || request.headers().contains_key(UPGRADE);
+        let is_foreign = |host| !(self.has(host) || needs_origin && is_local(host));
         let why = if request.headers().contains_key(ORIGIN) {
             "requests of web pages are refused: a page could use the API in its visitor's name"
         } else if request.version() < Version::HTTP_2 && host.is_some_and(is_foreign) {

@@ -98,9 +98,6 @@ const MAX_CONNECTIONS_PER_MEMBER: u32 = 16;
 /// Connections at a metrics port at a time.
 const MAX_METRICS_CONNECTIONS: u32 = 32;
 
-/// Connections at the SQL port at a time.
-pub const MAX_SQL_CONNECTIONS: u32 = 256;
-
 /// The pool for the members' own calls. Each member gets a quarter of this number whatever the
 /// others hold. An honest member relays the calls of all [`STRANGERS`], and makes a dozen more.
 const MEMBER_CALLS: u32 = 1024;
@@ -481,9 +478,12 @@ impl Node {
         if let Some((is_secure, listener)) = sql_listener {
             let options = ServerOptions {
                 name: "sql",
-                max_connections: MAX_SQL_CONNECTIONS,
-                max_handshakes: MAX_SQL_CONNECTIONS,
                 max_concurrent_streams: 64,
+                // Bodies that wait for memory must not fill the window of their connection.
+                windows: Windows {
+                    connection: 4 << 20,
+                    ..Windows::CLIENT
+                },
                 max_header_bytes: 16 << 10,
                 idle_timeout: Duration::from_secs(120),
                 ..options.clone()

@@ -2,7 +2,7 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `listener.rs` | the SQL port: HTTP, and nothing but libSQL's protocol |
+//! | `port/` | the SQL port: HTTP and WebSocket, and nothing but libSQL's protocol |
 //! | `router.rs` | finds the node that serves a request |
 //! | `service.rs` | checks a request's token, finds its stream, and keeps its deadline |
 //! | `baton.rs` | the texts by which a client continues its stream |
@@ -20,13 +20,13 @@ mod baton;
 mod cursor;
 mod engine;
 mod exchange;
-mod listener;
 mod operator;
+mod port;
 mod router;
 mod service;
 mod streams;
 mod transaction;
 mod writer;
 
-pub(super) use listener::SqlListener;
+pub(super) use port::SqlListener;
 pub(crate) use service::SqlService;

@@ -4,16 +4,17 @@
 //! member. The usual soft limit of 1,024 exists for programs older than `poll`. A service may raise
 //! it.
 
-use quorate::node::{MAX_PEER_CONNECTIONS, MAX_SQL_CONNECTIONS};
+use quorate::node::MAX_PEER_CONNECTIONS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors for the segments of the log, the database, its readers and the runtime.
 const OWN: u64 = 128;
 
 /// Raises the soft limit to the hard limit. Returns how many of the `asked` client connections fit.
+/// The SQL port takes as many again.
 pub(crate) fn room_for(asked: u32, has_sql_port: bool) -> u32 {
-    let sql = u64::from(has_sql_port) * u64::from(MAX_SQL_CONNECTIONS);
-    let room = room_within(raise().map(|limit| limit.saturating_sub(sql)), asked);
+    let ports = 1 + u32::from(has_sql_port);
+    let room = room_within(raise(), asked.saturating_mul(ports)).div_ceil(ports);
     if room < asked {
         tracing::warn!(
             room,

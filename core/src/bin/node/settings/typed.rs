@@ -147,7 +147,7 @@ pub(crate) struct Settings {
     /// [default: simple]
     #[arg(long, env = "QUORATE_AUTH_TOKEN", value_name = "TYPE")]
     pub(crate) auth_token: Option<String>,
-    /// The largest number of client connections [default: 4096]
+    /// The largest number of client connections, and as many at the SQL port [default: 4096]
     #[arg(long, env = "QUORATE_MAX_CLIENT_CONNECTIONS", value_name = "N")]
     pub(crate) max_client_connections: Option<u32>,
     /// Reject writes once the database reaches this size, in bytes, until an operator ends the
