@@ -195,8 +195,13 @@ def install_sql(libraries):
     (folder / "Cargo.toml").write_text(RUST.replace('etcd-client = "=0.17.0"', LIBSQL))
     shutil.copyfile(CLIENTS / "with_libsql.rs", folder / "src/main.rs")
     shutil.copyfile(CLIENTS / "with_libsql.mjs", folder / "client.mjs")
+    (folder / "go").mkdir(exist_ok=True)
+    (folder / "go/go.mod").write_text("module client\n\ngo 1.26.0\n")
+    shutil.copyfile(CLIENTS / "with_libsql.go", folder / "go/main.go")
+    packages = ["libsql", "libsql-client", "sqlalchemy-libsql"]
     for command in [
-        ["python/bin/python", "-m", "pip", "install", "--quiet", "libsql"],
+        ["python/bin/python", "-m", "pip", "install", "--quiet", *packages],
+        ["go", "-C", "go", "build", "-mod=mod", "-o", "client", "."],
         ["npm", "install", "--silent", "--prefix", ".", "@libsql/client", "drizzle-orm"],
         ["cargo", "build", "--target-dir", "target", "--config", "profile.dev.debug=false"],
     ]:
@@ -208,14 +213,20 @@ def with_sql(libraries, quorate, folder, processes):
     installed = libraries / "sql"
     node = ["node", installed / "client.mjs"]
     rust = [installed / "target/debug/client"]
+    python = installed / "python/bin/python"
     clients = {
         "node": node,
-        "python": [installed / "python/bin/python", CLIENTS / "with_libsql.py"],
+        "python": [python, CLIENTS / "with_libsql.py"],
+        "libsql-client": [python, CLIENTS / "with_libsql_client.py"],
+        "sqlalchemy": [python, CLIENTS / "with_sqlalchemy.py"],
+        "go": [installed / "go/client"],
         "rust": rust,
     }
+    clients |= {f"{name}-ws": clients[name] for name in ["node", "libsql-client", "go"]}
     for script in sorted(CLIENTS.glob("sqllogic/*.slt")):
         clients[f"sqllogictest-{script.stem}"] = [*rust, script]
     env = {name: value for name, value in os.environ.items() if "proxy" not in name.lower()}
+    chosen = os.environ.get("QUORATE_CLIENTS", ",".join(clients)).split(",")
     status = 0
     # From now on, connections to HOST come from another address.
     subprocess.run(["ip", "address", "add", f"{OTHER_HOST}/32", "dev", "lo"], check=True)
@@ -235,7 +246,11 @@ def with_sql(libraries, quorate, folder, processes):
             tell("client-cert", "app", "--out", folder / "files")
             env["NODE_EXTRA_CA_CERTS"] = env["SSL_CERT_FILE"] = str(folder / "files/ca.crt")
         for name, command in clients.items():
-            arguments = [f"{scheme}://{address}", tell("sql", "create", name).strip()]
+            if name not in chosen:
+                print(f"{name} over {scheme}: not run")
+                continue
+            protocol = scheme.replace("http", "ws") if name.endswith("-ws") else scheme
+            arguments = [f"{protocol}://{address}", tell("sql", "create", name).strip()]
             ended = subprocess.run([*command, *arguments], cwd=folder, env=env, timeout=300)
             print(f"{name} over {scheme}: {'failed' if ended.returncode else 'succeeded'}")
             status |= bool(ended.returncode)

@@ -35,3 +35,4 @@ await migrate(orm, { migrationsFolder: "migrations" });
 const people = sqliteTable("people", { id: integer("id").primaryKey(), name: text("name") });
 await orm.transaction((inside) => inside.insert(people).values({ name: "Ada" }));
 assert.deepEqual(await orm.select().from(people), [{ id: 1, name: "Ada" }]);
+client.close();

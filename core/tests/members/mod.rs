@@ -21,6 +21,7 @@ mod releases;
 mod service;
 mod settings;
 mod sql;
+mod sql_port;
 mod stale_view;
 mod status;
 mod unplugged;

@@ -17,7 +17,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Sends one request over HTTP/1.1. Returns the status and the body as JSON; several lines are
 /// an array.
-fn post(port: u16, path: &str, headers: &str, body: &Value) -> (u16, Value) {
+pub(super) fn post(port: u16, path: &str, headers: &str, body: &Value) -> (u16, Value) {
     let body = body.to_string();
     let request = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}Content-Length: {}\r\n\r\n{body}",
@@ -40,12 +40,12 @@ fn post(port: u16, path: &str, headers: &str, body: &Value) -> (u16, Value) {
     (head[9..12].parse().unwrap(), body)
 }
 
-fn bearer(token: &str) -> String {
+pub(super) fn bearer(token: &str) -> String {
     format!("Authorization: Bearer {}\r\n", token.trim())
 }
 
 /// Runs statements on the stream of `baton`. The word `close` closes it.
-fn pipeline(port: u16, headers: &str, baton: &Value, statements: &[&str]) -> Value {
+pub(super) fn pipeline(port: u16, headers: &str, baton: &Value, statements: &[&str]) -> Value {
     let request = |sql: &&str| match *sql {
         "close" => json!({"type": "close"}),
         sql => json!({"type": "execute", "stmt": {"sql": sql}}),
@@ -60,12 +60,12 @@ fn pipeline(port: u16, headers: &str, baton: &Value, statements: &[&str]) -> Val
     .1
 }
 
-fn first_value(reply: &Value, place: usize) -> &Value {
+pub(super) fn first_value(reply: &Value, place: usize) -> &Value {
     &reply["results"][place]["response"]["result"]["rows"][0][0]["value"]
 }
 
 /// Starts `N` nodes with SQL ports, and creates `shop` with a counter. Returns its header too.
-fn shop<const N: usize>(flags: &[&str]) -> (World, [u16; N], String) {
+pub(super) fn shop<const N: usize>(flags: &[&str]) -> (World, [u16; N], String) {
     let (mut world, ports) = (World::new(), free_ports::<N>());
     for (name, port) in NAMES.into_iter().zip(ports) {
         let flag = format!("--listen-sql=127.0.0.1:{port}");
