@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use quorate_base::proto::store::sql_command::Action;
-use quorate_base::proto::store::{SqlChange, SqlNothing};
+use quorate_base::proto::store::{SqlChange, SqlNothing, SqlToken};
 use quorate_runtime::Open;
 use quorate_sql::file::{Import, export};
 use quorate_sql::store::Refusal;
@@ -80,6 +80,27 @@ fn an_impossible_change_is_refused_whole() {
         assert!(matches!(outcome, Err(Refusal::Malformed(_))), "{outcome:?}");
         assert_eq!(stored_pages(&replica), 2);
         assert_eq!(content(&*replica.view()), before);
+    }
+}
+
+#[test]
+fn the_end_of_a_token_outdates_a_change_and_a_new_token_does_not() {
+    let replica = with_table();
+    for (hash, outcome) in [
+        (&[1; 32][..], Ok(())),
+        (&[2; 32], Err(Refusal::Outdated)),
+        (&[], Err(Refusal::Outdated)),
+    ] {
+        let token = Action::Token(SqlToken {
+            name: "app".into(),
+            hash: hash.into(),
+            read_only: false,
+        });
+        let parts = prepared(&replica, &fill(200));
+        replica.apply(parts[0].clone()).unwrap().unwrap();
+        replica.apply(token).unwrap().unwrap();
+        assert_eq!(replica.apply(parts[1].clone()).unwrap(), outcome);
+        assert_eq!(query(replica.view(), COUNT), "200");
     }
 }
 
