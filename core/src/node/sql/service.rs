@@ -198,6 +198,8 @@ impl SqlService {
         let call = self.parse(request, &seen.name).await?;
         let mut stream = self.stream(request, call.baton.as_deref(), &seen).await?;
         let _newcomer = match stream.holding() {
+            // The port's check of a token must not wait behind writers.
+            None if call.requests.is_empty() && call.batch.is_none() => None,
             None => Some(self.newcomers.turn(&stream.writer.holder).await),
             Some(_) => None,
         };

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::Deserialize;
 
 use super::baton::{Holding, Traveller};
 use super::cursor::Cursor;
@@ -253,21 +252,6 @@ pub(super) fn expired() -> SqlError {
     SqlError::fatal(
         "STREAM_EXPIRED",
         "the stream has expired: it was idle or open for too long, or the leader has changed. An open transaction was rolled back",
-    )
-}
-
-/// Whether the body of a request claims to continue a transaction that others may wait for. Such a
-/// transaction never waits for the turn.
-pub(super) fn continues_transaction(body: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    struct Head<'a> {
-        baton: &'a str,
-    }
-    let head = serde_json::from_slice::<Head<'_>>(body).ok();
-    let holding = head.and_then(|head| Holding::of(head.baton));
-    matches!(
-        holding,
-        Some(Holding::Snapshot | Holding::Turn | Holding::Cursor)
     )
 }
 

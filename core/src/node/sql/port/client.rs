@@ -14,9 +14,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
-use super::json;
+use crate::node::sql::baton::Holding;
 use crate::node::sql::service::{REQUEST_BYTES, SqlService, overloaded, refusal};
-use crate::node::sql::streams::continues_transaction;
 use crate::proto::admin::sql_request::Caller;
 use crate::proto::admin::{SqlReply, SqlRequest};
 use crate::runtime::{self, Instant};
@@ -120,7 +119,15 @@ impl Port {
 
 /// Whether other requests may be waiting for the stream of this baton, which is JSON.
 pub(super) fn is_urgent(baton: &[u8]) -> bool {
-    continues_transaction(&json::pipeline(baton, &[]))
+    matches!(
+        holding(baton),
+        Some(Holding::Snapshot | Holding::Turn | Holding::Cursor)
+    )
+}
+
+/// What the stream of this baton holds on the leader, if anything.
+pub(super) fn holding(baton: &[u8]) -> Option<Holding> {
+    Holding::of(serde_json::from_slice(baton).ok()?)
 }
 
 impl Client {
@@ -158,17 +165,12 @@ impl Client {
             let _call = port.wait(calls.turn(holder)).await?;
             // In a burst, the first requests ask for all.
             if !is_trusted() {
-                let body = json::pipeline(b"null", &[json::CLOSE.as_bytes()]);
-                let checked = self
-                    .route(SqlRequest {
-                        body,
-                        ..SqlRequest::default()
-                    })
-                    .await;
-                checked.map_err(|reply| match reply.status {
-                    500 => refusal(&SqlError::unavailable("the leader was lost")),
-                    _ => reply,
-                })?;
+                let body = "{}".into();
+                let empty = SqlRequest {
+                    body,
+                    ..SqlRequest::default()
+                };
+                self.route(empty).await?;
             }
         }
         self.connection.belongs_to(&self.database);

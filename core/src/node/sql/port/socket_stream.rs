@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::client::{Client, is_urgent};
+use super::client::{Client, holding, is_urgent};
 use super::json;
 use crate::node::sql::service::refusal;
 use crate::proto::admin::{SqlReply, SqlRequest};
@@ -150,7 +150,7 @@ pub(super) fn spawn_stream(
 
 /// Rolls an open transaction back. After a failure the leader does that when the stream expires.
 async fn close(client: &Client, baton: Option<Vec<u8>>) {
-    if let Some(baton) = baton.filter(|it| it != b"null") {
+    if let Some(baton) = baton.filter(|it| holding(it).is_some()) {
         let body = json::pipeline(&baton, &[json::CLOSE.as_bytes()]);
         let _ = client
             .call(true, || SqlRequest {
