@@ -92,6 +92,14 @@ groups:
           summary: "The database of {{ $labels.instance }} has reached 80 % of its quota."
           description: See "A full disk".
 
+      - alert: QuorateSqlBudgetNear
+        expr: quorate_sql_live_bytes > 0.8 * quorate_sql_live_limit_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The SQL databases have reached 80 % of their limit on {{ $labels.instance }}."
+          description: Delete rows and run VACUUM, drop a database, or grow the volume.
+
       - alert: QuorateDataDiffer
         expr: quorate_member_data_differ == 1
         for: 5m

@@ -153,6 +153,9 @@ pub enum NotYet {
     /// A node tells clients something else about this than is true.
     #[error("{0} misreports {1} to clients")]
     Misreports(HostId, &'static str),
+    /// A node at rest stores other pages of SQL than those of its databases.
+    #[error("{0} keeps old pages of SQL at rest")]
+    KeepsOldPages(HostId),
     /// A leader has admitted a machine by a line with this flaw.
     #[error("{0} admits a machine by a void line ({1})")]
     AdmitsVoidLine(HostId, String),

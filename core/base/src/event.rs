@@ -171,6 +171,11 @@ pub enum Event {
         /// The id of the change.
         change: u64,
     },
+    /// The node has measured another size of the SQL pages in its state.
+    SqlStored {
+        /// The bytes of live, old and staged pages.
+        bytes: u64,
+    },
     /// The node has checked what its state means.
     Audited {
         /// Log index of the state.

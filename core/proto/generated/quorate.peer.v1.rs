@@ -386,6 +386,25 @@ pub struct ReportResponse {
     pub dropped_batch: bool,
     #[prost(uint64, tag = "30")]
     pub clock_floor_ms: u64,
+    #[prost(message, optional, tag = "51")]
+    pub sql: ::core::option::Option<SqlSpace>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SqlSpace {
+    #[prost(uint64, tag = "1")]
+    pub stored: u64,
+    #[prost(uint64, tag = "2")]
+    pub live: u64,
+    #[prost(uint64, tag = "3")]
+    pub temporary: u64,
+    #[prost(uint64, tag = "4")]
+    pub reusable: u64,
+    #[prost(uint64, tag = "5")]
+    pub budget: u64,
+    #[prost(uint64, tag = "6")]
+    pub live_limit: u64,
+    #[prost(uint64, tag = "7")]
+    pub room: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairReport {

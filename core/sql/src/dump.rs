@@ -5,7 +5,9 @@ use quorate_base::proto::store::{SqlDatabase, SqlPage, SqlPiece};
 use quorate_runtime::limit;
 use rusqlite::{Connection, params};
 
+use crate::mvcc::Mvcc;
 use crate::pages::PAGE_BYTES;
+use crate::pins::{Owner, Pin, Version};
 use crate::store;
 
 /// The most pages in a piece. They fit one message of a snapshot.
@@ -23,10 +25,10 @@ pub enum Scope {
     Content,
 }
 
-/// The databases at one applied entry, read in many short transactions. Its owner holds a
-/// [`Pin`](crate::Pin) that is older than the dump.
-#[derive(Clone, Debug)]
+/// The databases at one applied entry, read in many short transactions.
+#[derive(Debug)]
 pub struct Dump {
+    _pins: Vec<Pin>,
     databases: Vec<SqlDatabase>,
     applied: u64,
     /// The place in `databases` of the one that is being read.
@@ -36,10 +38,28 @@ pub struct Dump {
 }
 
 impl Dump {
-    /// Begins a dump, inside a transaction of `store` that sees the log up to `applied`.
-    pub fn new(store: &Connection, applied: u64) -> rusqlite::Result<Self> {
+    /// Begins a dump, inside a transaction of `store` that has read nothing yet. `applied` reads
+    /// the index of the last entry that the transaction sees.
+    ///
+    /// # Errors
+    /// When `store` cannot be read.
+    pub fn new<E: From<rusqlite::Error>>(
+        store: &Connection,
+        mvcc: &Mvcc,
+        applied: impl FnOnce() -> Result<u64, E>,
+    ) -> Result<Self, E> {
+        let _pinning = mvcc.pinning.read();
+        let (applied, databases) = (applied()?, store::databases(store)?);
+        let pins = databases.iter().flat_map(|database| {
+            let staged = Version {
+                index: applied,
+                pages: database.staged.map_or(0, |it| it.last_page),
+            };
+            [Version::of(database), staged].map(|it| mvcc.pins.pin(database.id, it, Owner::Dump))
+        });
         Ok(Self {
-            databases: store::databases(store)?,
+            _pins: pins.collect(),
+            databases,
             applied,
             place: 0,
             last: None,

@@ -8,7 +8,8 @@
 //! | `pages` | a database as pages, and layers of changed pages over it |
 //! | `patch` | the changed bytes of a page, and the parts of a change |
 //! | `store` | the tables that hold all pages, and the commands that change them |
-//! | `pins` | keeps old pages for their readers |
+//! | `mvcc` | what the writer of these tables and their readers share in memory |
+//! | `pins`, `sweep` | keeps old pages for their readers; deletes the others |
 //! | `dump` | all databases in pieces, for snapshots and backups |
 //! | `integrity` | whether stored pages make a database |
 //! | `file` | a database as a plain SQLite file |
@@ -35,6 +36,7 @@ mod heap;
 pub mod hrana;
 mod integrity;
 mod limits;
+mod mvcc;
 mod overlay;
 mod pages;
 pub mod patch;
@@ -46,6 +48,7 @@ pub mod script;
 mod session;
 mod spill;
 pub mod store;
+mod sweep;
 mod vfs;
 
 pub use dump::{Dump, Scope, load};
@@ -53,9 +56,11 @@ pub use error::SqlError;
 pub use heap::{THREAD_STACK_BYTES, bound_sessions};
 pub use integrity::first_flaw;
 pub use limits::Limits;
+pub use mvcc::Mvcc;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
-pub use pins::{Pin, Pins};
+pub use pins::Pin;
 pub use portable::Portable;
 pub use risk::Risk;
 pub use scratch::{SCRATCH_FILE, Scratch, Share};
 pub use session::{Interrupter, Mode, Session};
+pub use sweep::Sweep;

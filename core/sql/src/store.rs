@@ -5,8 +5,8 @@
 //!
 //! A change adds a row for each page, under its log index. A reader of version `v` takes the newest
 //! row up to `v`. So the parts of a large change are invisible until the last one raises the
-//! version. Replaced rows are listed in `sql_garbage` and deleted oldest first. A reader that is
-//! too old therefore finds no row, and never a wrong one.
+//! version. A [`Sweep`](crate::Sweep) deletes the rows that no reader sees. So a command takes
+//! no longer for a large database or a large change.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -16,8 +16,10 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
 use crate::Mode;
+use crate::mvcc::Mvcc;
 use crate::pages::{PAGE_BYTES, zeros};
 use crate::patch::{self, PART_PAGES};
+use crate::sweep::Needed;
 
 /// The SQL that creates the tables, with a prefix before their names.
 #[macro_export]
@@ -49,8 +51,6 @@ macro_rules! tables {
     };
 }
 
-/// The most obsolete pages that one command deletes. It is more than a command adds.
-pub const SWEEP_PAGES: u32 = 512;
 /// The most tokens of a database.
 pub const MOST_TOKENS: usize = 32;
 /// The name of the token that a new database has.
@@ -142,31 +142,78 @@ pub fn page(
         .map(Bytes::from))
 }
 
-/// About how many bytes of the store hold pages, obsolete ones included.
-pub fn stored_bytes(store: &Connection) -> rusqlite::Result<u64> {
-    let mut statement = store.prepare_cached("SELECT count(*) FROM sql_pages")?;
-    Ok(statement.query_row([], |row| row.get::<_, u64>(0))? * STORED_BYTES)
-}
-
-/// About how many bytes the store writes for a command. A patch of a few bytes rewrites its page,
-/// so the size of an entry says little about when a commit or a checkpoint is due.
+/// About how many bytes the store needs for so many pages.
 #[must_use]
-pub fn written_bytes(command: &SqlCommand) -> usize {
-    let pages = match &command.action {
-        Some(Action::Change(change)) => change.patches.len(),
-        // Only a commit lets the sweep delete the pages of a dropped database.
-        Some(Action::Remove(_)) => SWEEP_PAGES as usize,
-        _ => 1,
-    };
-    pages * 4 * PAGE_BYTES
+pub fn stored_bytes(pages: u32) -> u64 {
+    u64::from(pages) * STORED_BYTES
 }
 
-/// Applies the command of the entry `at`, inside the caller's transaction. It also deletes some of
-/// the pages that were replaced up to the log index `horizon`.
-pub fn apply(store: &Connection, at: LogId, command: &SqlCommand, horizon: u64) -> Applied {
-    sweep(store, horizon)?;
+/// Whether `database` has staged pages of a change that may still commit.
+#[must_use]
+pub fn is_staging(database: &SqlDatabase) -> bool {
+    database.staged.is_some_and(|staged| staged.last_page > 0)
+}
+
+/// The part that gives the staged pages of `database` up. It begins a change without pages.
+#[must_use]
+pub fn abandonment(database: &SqlDatabase, id: u64) -> SqlChange {
+    SqlChange {
+        database_id: database.id,
+        base: database.version,
+        id,
+        more: true,
+        pages: database.pages,
+        ..SqlChange::default()
+    }
+}
+
+/// When readers may see a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visible {
+    /// After [`Mvcc::show`].
+    AtOnce,
+    /// After a commit. Until then other connections could take abandoned rows for those of the new
+    /// version, or the committed version would keep many old pages.
+    AfterCommit,
+}
+
+/// Applies the command of the entry `at`, inside the caller's transaction.
+///
+/// # Errors
+/// The outer error is one of this node's disk.
+pub fn apply(
+    store: &Connection,
+    at: LogId,
+    command: &SqlCommand,
+    mvcc: &Mvcc,
+) -> rusqlite::Result<Result<Visible, Refusal>> {
+    let before = database(store, &command.database)?;
+    mvcc.touch(&command.database, before.as_ref());
+    let visible = match (&command.action, &before) {
+        (Some(Action::Change(part)), Some(it))
+            if part.more || it.staged.is_none() && part.pages >= it.pages =>
+        {
+            Visible::AtOnce
+        }
+        _ => Visible::AfterCommit,
+    };
+    let outcome = carry_out(store, mvcc, at, command, before)?;
+    mvcc.touch(
+        &command.database,
+        database(store, &command.database)?.as_ref(),
+    );
+    Ok(outcome.map(|()| visible))
+}
+
+fn carry_out(
+    store: &Connection,
+    mvcc: &Mvcc,
+    at: LogId,
+    command: &SqlCommand,
+    found: Option<SqlDatabase>,
+) -> Applied {
     let is_hash = |hash: &Bytes| [0, 32].contains(&hash.len());
-    match (&command.action, database(store, &command.database)?) {
+    match (&command.action, found) {
         (Some(Action::Sweep(_)), _) => {}
         (Some(Action::Create(_)), Some(_)) => return Ok(Err(Refusal::Exists)),
         (Some(Action::Create(create)), None) => {
@@ -189,7 +236,7 @@ pub fn apply(store: &Connection, at: LogId, command: &SqlCommand, horizon: u64) 
         }
         (Some(_), None) => return Ok(Err(Refusal::Unknown)),
         (Some(Action::Remove(_)), Some(found)) => {
-            retire_above(store, &found, 0, at)?;
+            mvcc.mark(found.id, 1..=found.pages);
             store.execute("DELETE FROM sql_databases WHERE name = ?1", [&found.name])?;
         }
         (Some(Action::TokenHash(hash)), Some(mut found)) if is_hash(hash) => {
@@ -197,9 +244,9 @@ pub fn apply(store: &Connection, at: LogId, command: &SqlCommand, horizon: u64) 
             save(store, &found)?;
         }
         (Some(Action::Token(token)), Some(found)) if is_hash(&token.hash) => {
-            return set_token(store, at, found, token);
+            return set_token(store, mvcc, at, found, token);
         }
-        (Some(Action::Change(part)), Some(found)) => return change(store, at, found, part),
+        (Some(Action::Change(part)), Some(found)) => return change(store, mvcc, at, found, part),
         (Some(Action::TokenHash(_) | Action::Token(_)) | None, _) => {
             return Ok(Err(Refusal::Malformed("no command about SQL")));
         }
@@ -209,7 +256,13 @@ pub fn apply(store: &Connection, at: LogId, command: &SqlCommand, horizon: u64) 
 
 /// Adds, replaces or revokes a token. The end of a token is also a change without pages. So every
 /// change in flight is outdated, and none commits by a right that was taken away.
-fn set_token(store: &Connection, at: LogId, mut database: SqlDatabase, new: &SqlToken) -> Applied {
+fn set_token(
+    store: &Connection,
+    mvcc: &Mvcc,
+    at: LogId,
+    mut database: SqlDatabase,
+    new: &SqlToken,
+) -> Applied {
     let (ended, mut kept): (Vec<_>, Vec<_>) = tokens(&database).partition(|it| it.name == new.name);
     kept.extend((!new.hash.is_empty()).then(|| new.clone()));
     if !is_name(&new.name) || kept.len() > MOST_TOKENS {
@@ -226,7 +279,7 @@ fn set_token(store: &Connection, at: LogId, mut database: SqlDatabase, new: &Sql
         pages: database.pages,
         ..SqlChange::default()
     };
-    change(store, at, database, &empty)
+    change(store, mvcc, at, database, &empty)
 }
 
 fn save(store: &Connection, database: &SqlDatabase) -> rusqlite::Result<()> {
@@ -235,7 +288,13 @@ fn save(store: &Connection, database: &SqlDatabase) -> rusqlite::Result<()> {
     Ok(())
 }
 
-fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlChange) -> Applied {
+fn change(
+    store: &Connection,
+    mvcc: &Mvcc,
+    at: LogId,
+    mut database: SqlDatabase,
+    part: &SqlChange,
+) -> Applied {
     if part.database_id != database.id || part.base != database.version {
         return Ok(Err(Refusal::Outdated));
     }
@@ -244,6 +303,7 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         Some(it) if (it.id, it.term, it.parts) == (part.id, at.term, part.part) => it.last_page,
         _ => return Ok(Err(Refusal::Outdated)),
     };
+    let is_first = last_page == 0;
     let malformed = Ok(Err(Refusal::Malformed("an impossible change of pages")));
     if part.patches.len() > PART_PAGES {
         return malformed;
@@ -257,6 +317,8 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         last_page = patch.page;
         let old = if patch.page > database.pages {
             zeros()
+        } else if let Some(old) = mvcc.uncommitted_page(&database, patch.page) {
+            old
         } else {
             page(store, &database, patch.page)?.ok_or(rusqlite::Error::QueryReturnedNoRows)?
         };
@@ -271,13 +333,24 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
 
     let (id, index) = (database.id.cast_signed(), at.index.cast_signed());
     let version = database.version.cast_signed();
-    if part.part == 0 && database.staged.is_some() {
+    // An abandonment leaves the staged rows to the sweep. The next change deletes what is left.
+    if is_first && database.staged.is_some() && !(part.more && written.is_empty()) {
         let abandoned = "DELETE FROM sql_pages WHERE db = ?1 AND since > ?2";
         store.execute(abandoned, [id, version])?;
+        mvcc.added
+            .lock()
+            .retain(|row, _| row.0 != database.id || row.2 <= database.version);
     }
-    for (number, body) in &written {
+    let needed = Needed::of(mvcc, database.id, Some(&database));
+    for (number, body) in written {
+        // The new row takes the place of an old one, so a hot page costs few writes.
+        needed.prune(store, mvcc, number..=number)?;
         let mut insert = store.prepare_cached("INSERT INTO sql_pages VALUES (?1, ?2, ?3, ?4)")?;
         insert.execute(params![id, number, index, body])?;
+        mvcc.added
+            .lock()
+            .insert((database.id, number, at.index), body.into());
+        mvcc.mark(database.id, number..=number);
     }
     if part.more {
         database.staged = Some(SqlStaged {
@@ -288,22 +361,8 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         });
         return save(store, &database).map(Ok);
     }
-    let replaced: Vec<u32> = if part.part == 0 {
-        written.iter().map(|(number, _)| *number).collect()
-    } else {
-        let mut all = store.prepare("SELECT page FROM sql_pages WHERE db = ?1 AND since > ?2")?;
-        let all = all.query_map([id, version], |row| row.get(0))?;
-        all.collect::<Result<_, _>>()?
-    };
-    for number in replaced {
-        let mut retire = store.prepare_cached(
-            "INSERT OR IGNORE INTO sql_garbage SELECT ?1, db, page, since FROM sql_pages
-            WHERE db = ?2 AND page = ?3 AND since <= ?4 ORDER BY since DESC LIMIT 1",
-        )?;
-        retire.execute(params![index, id, number, version])?;
-    }
     if part.pages < database.pages {
-        retire_above(store, &database, part.pages, at)?;
+        mvcc.mark(database.id, part.pages..=database.pages);
     }
     let changed = SqlDatabase {
         version: at.index,
@@ -313,39 +372,4 @@ fn change(store: &Connection, at: LogId, mut database: SqlDatabase, part: &SqlCh
         ..database
     };
     save(store, &changed).map(Ok)
-}
-
-/// Lists all pages behind the first `kept` as obsolete.
-fn retire_above(
-    store: &Connection,
-    database: &SqlDatabase,
-    kept: u32,
-    at: LogId,
-) -> rusqlite::Result<usize> {
-    store.execute(
-        "INSERT OR IGNORE INTO sql_garbage SELECT ?1, db, page, since FROM sql_pages WHERE db = ?2 AND page > ?3",
-        params![at.index.cast_signed(), database.id.cast_signed(), kept],
-    )
-}
-
-/// Deletes the oldest obsolete pages. How far a node has come with this is not replicated.
-fn sweep(store: &Connection, horizon: u64) -> rusqlite::Result<()> {
-    let mut oldest = store.prepare_cached(
-        "SELECT db, page, since, until FROM sql_garbage WHERE until <= ?1 ORDER BY until, db, page, since LIMIT ?2",
-    )?;
-    let rows = oldest.query_map(params![horizon.cast_signed(), SWEEP_PAGES], |row| {
-        Ok([row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?])
-    })?;
-    let rows: Vec<[i64; 4]> = rows.collect::<Result<_, _>>()?;
-    for [id, number, since, until] in rows {
-        store
-            .prepare_cached("DELETE FROM sql_pages WHERE db = ?1 AND page = ?2 AND since = ?3")?
-            .execute([id, number, since])?;
-        store
-            .prepare_cached(
-                "DELETE FROM sql_garbage WHERE db = ?1 AND page = ?2 AND since = ?3 AND until = ?4",
-            )?
-            .execute([id, number, since, until])?;
-    }
-    Ok(())
 }

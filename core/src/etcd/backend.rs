@@ -239,7 +239,7 @@ pub struct Identity {
 pub struct NodeStatus {
     /// Size of the state database's file, in bytes.
     pub database_bytes: u64,
-    /// The part of the file that holds data.
+    /// The part of the file that holds data, without SQL.
     pub database_bytes_in_use: u64,
     /// The largest size that the database may have. Zero for no limit.
     pub database_bytes_quota: u64,

@@ -90,7 +90,7 @@ async fn write_database(page: &mut Exposition, backend: &impl Backend) {
     let name = "etcd_mvcc_db_total_size_in_bytes";
     page.gauge(name, "Size of the database's file.", node.database_bytes);
     let name = "etcd_mvcc_db_total_size_in_use_in_bytes";
-    let help = "The part of the database's file that holds data.";
+    let help = "The part of the database's file that holds data, without SQL.";
     page.gauge(name, help, node.database_bytes_in_use);
     let name = "etcd_server_quota_backend_bytes";
     let help = "The largest size that the database may have; 0 for no limit.";

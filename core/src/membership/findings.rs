@@ -100,6 +100,8 @@ pub enum Kind {
     NoCompaction,
     /// The database is near its quota.
     Quota,
+    /// The SQL databases are near their limit on some disk.
+    SqlBudget,
     /// A start has dropped the last batch of a log.
     DroppedBatch,
     /// The cluster has two members.
@@ -141,6 +143,7 @@ pub fn find(status: &Status, facts: &LeaderFacts<'_>) -> Vec<Finding> {
         shape(status),
         leader.and_then(|leader| history(leader, facts)),
         leader.and_then(|leader| quota(leader, facts)),
+        sql_budget(status),
         client_certificates(facts.issued, now),
     ];
     found.extend(status.alarms.iter().map(alarm).map(Some));
@@ -461,6 +464,19 @@ fn quota(leader: &NodeStatus, facts: &LeaderFacts<'_>) -> Option<Finding> {
         let problem = format!("the database has reached {percent} % of its quota");
         let advice = Remedy::FreeSpace;
         Finding::of_cluster(Kind::Quota, problem, advice)
+    })
+}
+
+fn sql_budget(status: &Status) -> Option<Finding> {
+    let (node, sql) = status.least_sql_budget()?;
+    (sql.live_bytes > sql.live_limit_bytes / 100 * QUOTA_WARNING_PERCENT).then(|| {
+        let problem = "its disk leaves the SQL databases little or no room to grow".to_owned();
+        Finding::of(
+            node,
+            Kind::SqlBudget,
+            problem,
+            "Delete rows and run VACUUM, drop a database, or grow the volume",
+        )
     })
 }
 

@@ -67,6 +67,8 @@
 
 mod received;
 
+mod sql;
+
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -74,6 +76,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 pub use self::received::{AwaitedMembers, ReceivedStatus};
+pub use self::sql::SqlStatus;
 use super::assessment::{AssessedMember, Assessment, quorum};
 use super::findings::{self, Finding};
 use super::health::Contact;
@@ -248,6 +251,9 @@ pub struct NodeReport {
     pub compacted_revision: Option<i64>,
     /// The size of its state database, in bytes.
     pub database_bytes: Option<u64>,
+    /// The space of SQL on its disk, if it stores any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sql: Option<SqlStatus>,
     /// The member's settings for the planner, if they differ from the leader's.
     pub other_aims: Option<String>,
     /// What it has mended from its peers, and has yet to mend. The findings show this.
@@ -256,7 +262,7 @@ pub struct NodeReport {
     /// The address of a second copy of it that has ended lately.
     #[serde(skip)]
     pub second_copy: Option<String>,
-    /// The bytes of its state database that hold data.
+    /// The bytes of its state database that count for the quota.
     #[serde(skip)]
     pub bytes_in_use: Option<u64>,
     /// Whether it has a log and does not run Raft.
@@ -288,6 +294,17 @@ pub enum PlannerStatus {
 }
 
 impl Status {
+    /// The responding member whose disk limits SQL.
+    pub(super) fn least_sql_budget(&self) -> Option<(&NodeStatus, SqlStatus)> {
+        let responding = self
+            .nodes
+            .iter()
+            .filter(|node| node.contact == "responding");
+        responding
+            .filter_map(|node| Some((node, node.report.sql?)))
+            .min_by_key(|(_, sql)| sql.budget_bytes)
+    }
+
     /// Computes the status. `members` adds names and addresses; members that `assessment` lacks are
     /// left out.
     #[must_use]
@@ -485,6 +502,9 @@ impl fmt::Display for Status {
         write!(f, "{}", self.keys)?;
         if let Some(round_trips) = self.round_trips() {
             writeln!(f, "  round trips from the leader: {round_trips}")?;
+        }
+        if let Some((node, sql)) = self.least_sql_budget() {
+            writeln!(f, "  SQL on {}: {sql}", node.name)?;
         }
         f.write_str(&findings::lines(&self.findings))?;
         if let Some((expires, name)) = self.first_certificate_to_expire() {

@@ -9,6 +9,7 @@ use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
 use super::discovery::peer_port::PeerPort;
+use super::guards::sql_guard::SqlGuard;
 use crate::ids::{Identity, NodeId};
 use crate::raft::replica::{NO_RAFT, Replica};
 use crate::raft::rpc::peers::with_timeout;
@@ -20,6 +21,7 @@ pub(super) struct NodeContext {
     pub(super) replica: Arc<Replica>,
     pub(super) members: Arc<KnownMembers>,
     pub(super) leader: Arc<Leader>,
+    pub(super) sql_guard: Arc<SqlGuard>,
     /// The source of this node's peer addresses. Those in `config` may be outdated.
     pub(super) peer_port: Arc<PeerPort>,
 }

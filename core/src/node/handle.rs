@@ -11,6 +11,7 @@ use super::directory::node_record::RecordFile;
 use super::discovery::known_members::KnownMembers;
 use super::discovery::leader::Leader;
 use super::discovery::peer_port::PeerPort;
+use super::guards::sql_guard::{SqlBudget, SqlGuard};
 use super::members::admission::{Admission, Invitation, InviteError};
 use super::members::certificates::Certificates;
 use super::members::client_certificates::ClientCertificates;
@@ -75,7 +76,12 @@ impl NodeHandle {
         let role = RoleTransition::new(replica.clone(), record.clone(), members.clone());
         let role = Arc::new(role);
         let clocks = Arc::new(MemberClocks::new(replica.clone(), members.clone()));
+        let budget = SqlBudget {
+            min_free: config.min_free_bytes,
+            quota: config.quota_bytes,
+        };
         let context = Arc::new(NodeContext {
+            sql_guard: Arc::new(SqlGuard::new(replica.clone(), budget)),
             config,
             record,
             replica,

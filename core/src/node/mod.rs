@@ -476,6 +476,12 @@ impl Node {
             self.spawn_server(listener, secure, Arc::new(pages), options);
         }
         if let Some((is_secure, listener)) = sql_listener {
+            if config.client_access == ClientAccess::Anyone && !context.replica.auth().is_enabled()
+            {
+                tracing::warn!(
+                    "the client port asks for no credential, and a snapshot from it has all SQL databases: enable etcd's authentication, or give --listen-client a Unix socket"
+                );
+            }
             let options = ServerOptions {
                 name: "sql",
                 max_concurrent_streams: 64,

@@ -13,6 +13,8 @@ use crate::state::{State, Sweep, Usage};
 
 /// How many versions of keys one step of the sweep after a compaction examines.
 const SWEEP: u32 = 1_000;
+/// The longest pause between two steps of a sweep of SQL.
+const LONGEST_PAUSE: Duration = Duration::from_millis(5);
 
 /// Removes from log and state what is no longer needed.
 pub struct Upkeep {
@@ -43,6 +45,27 @@ impl Upkeep {
                 Sweep::More => runtime::sleep(Duration::from_millis(1)).await,
                 Sweep::Pinned => runtime::sleep(Duration::from_millis(500)).await,
             }
+        }
+    }
+
+    /// Deletes the pages of SQL that no reader needs, in half of the time of the state's thread.
+    ///
+    /// # Errors
+    /// When the state is not open or cannot be written.
+    pub async fn sweep_sql(&self) -> io::Result<crate::sql::Sweep> {
+        let mut sweep = crate::sql::Sweep::default();
+        loop {
+            let (deferred, began) = (self.instance.with(|it| it.deferred.clone()), runtime::now());
+            let deferred = deferred.ok_or_else(|| io::Error::other("the state is not open"))?;
+            let more;
+            (more, sweep) = deferred
+                .run(move |state| (state.sweep_sql(&mut sweep), sweep))
+                .await;
+            drop(deferred);
+            if !more.map_err(io::Error::other)? {
+                return Ok(sweep);
+            }
+            runtime::sleep((runtime::now() - began).min(LONGEST_PAUSE)).await;
         }
     }
 

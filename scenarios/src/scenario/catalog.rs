@@ -61,6 +61,7 @@ const FILES: &[(&str, &str)] = files![
     "intruders",
     "swarm",
     "sql",
+    "sql-hostile",
     "sql-writers",
 ];
 

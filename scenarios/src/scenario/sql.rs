@@ -23,6 +23,9 @@ pub struct Sql {
     pub pause: Duration,
     /// The most transactions of a run, without the last ones that check the database.
     pub operations: Option<u64>,
+    /// Whether a further client tries to fill the disks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hostile: bool,
 }
 
 /// The workloads of SQL by name.
@@ -43,6 +46,7 @@ impl Default for Sql {
             clients: 5,
             pause: Duration::from_millis(120),
             operations: None,
+            hostile: false,
         }
     }
 }

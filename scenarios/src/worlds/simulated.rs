@@ -52,7 +52,7 @@ pub(crate) fn perform<E: Engine>(setup: &Setup<'_>, keep: Keep) -> (Evidence, Tr
         }
         // Nodes read their limits when they start.
         let limits = Limits::draw(setup.seed.labelled("limits").number());
-        let all = limits.0.iter().copied().chain(sql::limit(setup.seed));
+        let all = limits.0.iter().copied().chain(sql::limits(setup));
         buggify::set_limits(all.collect());
 
         let mut cluster = Cluster::plug(world, setup.options.clone());
@@ -136,6 +136,7 @@ fn test<E: Engine>(
     let converged = changed
         .and_then(|()| cluster.converge(left + programs))
         .and_then(|()| cluster.reports_truly())
+        .and_then(|()| cluster.sweeps_sql())
         .and_then(|()| cluster.refuses_void_line())
         .and_then(|()| cluster.refuses_void_certificate(time.progress * 2))
         .and_then(|()| {

@@ -26,6 +26,7 @@ use super::service::Settings;
 use super::{Cluster, Dialer, RETRY};
 use crate::engine::Engine;
 use crate::host::HostId;
+use crate::liveness::NotYet;
 use crate::options::Tls;
 use crate::trace::Digest;
 use crate::world::SimulatedTime;
@@ -37,6 +38,8 @@ const PORT: u16 = 6999;
 const IDLE: Duration = Duration::from_secs(1);
 /// The time between two errands.
 const ERRAND_EVERY: Duration = Duration::from_millis(1_500);
+/// By then a cluster at rest has given up stalled changes, and has swept.
+const SWEPT_WITHIN: Duration = Duration::from_secs(60);
 /// Where an operator puts a file to import.
 const IMPORTED: &str = "/imported.db";
 
@@ -102,8 +105,11 @@ impl SqlPort {
         Ok(serde_json::from_slice(&text).unwrap_or_else(|_| String::from_utf8_lossy(&text).into()))
     }
 
-    /// Runs statements on a new stream. The error is the response, or why there is none.
-    async fn run(self, token: String, sql: String) -> Result<(), String> {
+    /// Runs statements on a new stream.
+    ///
+    /// # Errors
+    /// With the response, or the reason why there is none.
+    pub async fn run(self, token: String, sql: String) -> Result<(), String> {
         let pipeline = json!({"requests": [{"type": "sequence", "sql": sql}, {"type": "close"}]});
         match self.post(&token, false, None, &pipeline).await {
             Ok(body) if body["results"][0]["type"] == "ok" => Ok(()),
@@ -196,6 +202,26 @@ impl<E: Engine> Cluster<'_, E> {
         Ok(())
     }
 
+    /// Waits until each node stores only the live pages of SQL. The clients must have ended.
+    ///
+    /// # Errors
+    /// With the first node that keeps other pages.
+    pub fn sweeps_sql(&mut self) -> Result<(), NotYet> {
+        let deadline = self.world.now() + SWEPT_WITHIN;
+        for host in self.nodes.clone() {
+            while self.sql.probe_token.is_some()
+                && let Some(node) = self.inner(host).filter(|node| node.holds_log())
+            {
+                match self.world.run(host, TIMEOUT, is_swept(node)) {
+                    Some(Some(true)) => break,
+                    _ if self.world.now() >= deadline => return Err(NotYet::KeepsOldPages(host)),
+                    _ => self.world.advance(RETRY),
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Starts an errand on one node after the other, while progress is demanded.
     pub fn send_errands(&mut self, errand: Errand) {
         self.sql.errand = Some(errand);
@@ -216,6 +242,19 @@ impl<E: Engine> Cluster<'_, E> {
             self.sql.next_errand = now + ERRAND_EVERY;
         }
     }
+}
+
+async fn is_swept(node: Arc<NodeHandle>) -> Option<bool> {
+    let compared = node.replica().readers().await.ok()??.with(|reader| {
+        let count = "SELECT count(*) FROM sql_pages";
+        let stored: u32 = reader.connection().query_row(count, [], |row| row.get(0))?;
+        let live: u32 = store::databases(reader.connection())?
+            .iter()
+            .map(|it| it.pages)
+            .sum();
+        Ok::<_, StateError>(stored == live)
+    });
+    compared.ok()
 }
 
 fn address(host: HostId) -> String {

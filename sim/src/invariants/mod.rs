@@ -32,6 +32,7 @@
 //! | a change of pages is applied only on the version that it names | ours | `sql_named_version.rs` |
 //! | no result of SQL rests on an uncommitted change | ours | `sql_shown_committed.rs` |
 //! | one transaction at a time has the write turn of a database | ours | `sql_one_turn.rs` |
+//! | the stored bytes of SQL stay within the budget | ours | `sql_within_budget.rs` |
 //!
 //! `core/docs/sql.md` lists all invariants of SQL, also those that the rows about Raft cover.
 //!
@@ -65,6 +66,7 @@ mod sql_named_version;
 mod sql_one_turn;
 mod sql_same_effect;
 mod sql_shown_committed;
+mod sql_within_budget;
 mod states_equal;
 mod token_once;
 mod violation;
@@ -153,6 +155,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<sql_named_version::SqlNamedVersion>::default(),
         Box::<sql_shown_committed::SqlShownCommitted>::default(),
         Box::<sql_one_turn::SqlOneTurn>::default(),
+        Box::<sql_within_budget::SqlWithinBudget>::default(),
     ]
 }
 
@@ -382,6 +385,7 @@ fn kind(event: &Event) -> &'static str {
         Event::SqlTurnTaken { .. } => "sql-turn-taken",
         Event::SqlTurnUsed { .. } => "sql-turn-used",
         Event::SqlShown { .. } => "sql-shown",
+        Event::SqlStored { .. } => "sql-stored",
         Event::Audited { .. } => "audited",
         Event::Digested { .. } => "digested",
         Event::Scanned { outcome: Ok(_), .. } => "scanned",

@@ -327,6 +327,14 @@ pub enum Violation {
         /// The turn that was taken last.
         newest: Option<u64>,
     },
+    /// SQL takes more of a node's state than it may.
+    #[error("budget of SQL: the state has {bytes} bytes of SQL, and the budget is {budget}")]
+    SqlOverBudget {
+        /// The stored bytes.
+        bytes: u64,
+        /// The budget in bytes.
+        budget: u64,
+    },
     /// A node accepted a call of a member that it knew to be removed.
     #[error(
         "removed not served: {host} let a call of node {node:x} in, which it knew to be removed"

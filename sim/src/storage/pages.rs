@@ -5,16 +5,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate::proto::store::sql_command::Action;
-use quorate::proto::store::{LogId, SqlNothing};
-use quorate::sql::store;
+use quorate::sql::{Sweep, store};
 use quorate::state::reader_pool::Readers;
-use quorate::state::{Durability, LAYOUT, Reader, SqlView, State, command};
+use quorate::state::{Durability, LAYOUT, Reader, SqlView, State};
 use quorate::storage::sqlite::{Checkpointer, OpenMode};
 use rand::RngExt as _;
 
 use super::history::{End, History, Model, demand, demand_no};
-use super::script::{Entry, Script, about};
+use super::script::{Entry, Script};
 use crate::disk::DiskFault;
 
 /// The promises of a state.
@@ -41,6 +39,12 @@ impl Process {
             .applied()
             .log_id
             .map_or(0, |id| id.index as usize)
+    }
+
+    fn sweep(&mut self) -> Result<(), End> {
+        let mut sweep = Sweep::default();
+        while self.state.sweep_sql(&mut sweep)? {}
+        Ok(())
     }
 
     fn apply(&mut self, entries: &[Entry], commit: Option<Durability>) -> Result<(), End> {
@@ -110,12 +114,7 @@ impl Model for Follower {
         self.compare(&mut process)?;
         process.state.quick_check()?;
         process.views.clear();
-        let (mut batch, last) = (process.state.begin()?, entries[entries.len() - 1].id);
-        let sweep = command(about("", Action::Sweep(SqlNothing {})));
-        for index in last.index + 1..last.index + 4 {
-            batch.apply(LogId { index, ..last }, Some(&sweep), None)?;
-        }
-        batch.commit(Durability::Lazy)?;
+        process.sweep()?;
         let reader = Reader::open(&history.place)?;
         let databases = store::databases(reader.connection())?;
         if databases.iter().all(|database| database.staged.is_none()) {
@@ -217,7 +216,17 @@ impl Follower {
         let first = process.applied();
         let last = last.min(first + history.rng.random_range(1..=self.batch_entries));
         let commit = history.one_of(&[None, Some(Durability::Lazy), Some(Durability::Durable)]);
-        process.apply(&self.script.entries[first..last], commit)
+        process.apply(&self.script.entries[first..last], commit)?;
+        if history.rng.random() {
+            process.sweep()?;
+        }
+        // A view needs no commit.
+        if let Some(entry) = self.script.entries[first..last].last()
+            && history.rng.random()
+        {
+            process.views.push((last, entry.compare(&process.readers)?));
+        }
+        Ok(())
     }
 
     /// Receives a snapshot while entries are applied. The transfer may break off.

@@ -105,7 +105,7 @@ impl Script {
 }
 
 /// A command about a database.
-pub(super) fn about(name: &str, action: Action) -> Body {
+fn about(name: &str, action: Action) -> Body {
     let (database, action) = (name.to_owned(), Some(action));
     Body::Sql(SqlCommand { database, action })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::proto::etcdserverpb::StatusRequest;
 use quorate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate::raft::timing::config::Trimming;
-use quorate_sim::cluster::{Cluster, client_channel, in_cluster};
+use quorate_sim::cluster::{Cluster, SqlPort, client_channel, in_cluster};
 use quorate_sim::disk::{CrashMode, DiskFaults, DiskSpeed, Rate};
 use quorate_sim::engine::Engine;
 use quorate_sim::faults::{
@@ -28,6 +28,7 @@ over_both_engines![
     follower_whose_commit_failed_receives_the_snapshot_later,
     status_keeps_its_revision_when_a_commit_fails,
     leader_with_a_full_disk_transfers_leadership,
+    sql_leaves_room_for_the_keys_on_the_smallest_disk,
     node_whose_disk_is_full_or_fails_serves_its_clients,
     five_nodes_lose_a_failure_domain_and_write_again_within_five_seconds,
     cluster_with_a_slow_leader_goes_on_writing,
@@ -284,6 +285,45 @@ fn cluster_with_a_slow_leader_goes_on_writing<E: Engine>() {
         }
         cluster.assert_sound();
         assert!(cluster.world().fired()["polled-late"] > 0);
+    });
+}
+
+/// Only a follower's disk is small. SQL is refused, can still delete, and has room again then.
+fn sql_leaves_room_for_the_keys_on_the_smallest_disk<E: Engine>() {
+    let options = Options {
+        sql: true,
+        ..Options::none(3)
+    };
+    in_cluster::<E, _>(Seed::new(5), options, Keep::Last(60), |cluster| {
+        let token = cluster
+            .create_database("db", false, "CREATE TABLE t (x)")
+            .unwrap();
+        let leader = cluster.leader().unwrap();
+        let small = if leader == 1 { 2 } else { 1 };
+        let disk = cluster.world().machine(HostId::new(small)).disk().clone();
+        disk.set_capacity(Some(disk.stored() + (40 << 20)));
+        let mut run = |sql: &str| {
+            let (host, dialer) = (HostId::new(leader), cluster.dialer());
+            let (token, sql) = (token.clone(), sql.to_owned());
+            let ran = async move { SqlPort::of(&dialer, host, secs(20)).run(token, sql).await };
+            cluster.advance(secs(1));
+            cluster
+                .put(small, "key", "value")
+                .expect("the keys have room");
+            cluster.world().run(host, secs(20), ran).unwrap()
+        };
+        let insert = "INSERT INTO t VALUES (zeroblob(400000))";
+        let refusal = (0..10)
+            .find_map(|_| run(insert).err())
+            .expect("SQL is refused");
+        assert!(
+            refusal.contains(&format!("the disk of n{small} has no room")),
+            "{refusal}"
+        );
+        for sql in ["DELETE FROM t", "VACUUM", insert] {
+            run(sql).unwrap();
+        }
+        cluster.assert_sound();
     });
 }
 

@@ -1,12 +1,14 @@
 //! Versions, parts, old readers, dumps and files.
 
+use std::time::Duration;
+
 use prost::Message as _;
 use quorate_base::proto::store::sql_command::Action;
 use quorate_base::proto::store::{SqlChange, SqlNothing, SqlToken};
-use quorate_runtime::Open;
+use quorate_runtime::{Instant, Open};
 use quorate_sql::file::{Import, export};
-use quorate_sql::store::Refusal;
-use quorate_sql::{Dump, Limits, Pages as _, Scope, load};
+use quorate_sql::store::{Refusal, abandonment};
+use quorate_sql::{Dump, Limits, Pages as _, Scope, Sweep, load};
 use rusqlite::Connection;
 
 use crate::replica::{Replica, content, fill, query};
@@ -30,11 +32,18 @@ fn only_change(replica: &Replica, sql: &str) -> SqlChange {
     }
 }
 
-fn stored_pages(replica: &Replica) -> u32 {
-    replica
-        .apply(Action::Sweep(SqlNothing {}))
+fn sweep(replica: &Replica) -> Sweep {
+    let mut sweep = Sweep::default();
+    while sweep
+        .step(&replica.store(), &replica.mvcc)
         .unwrap()
-        .unwrap();
+        .is_some()
+    {}
+    sweep
+}
+
+fn stored_pages(replica: &Replica) -> u32 {
+    sweep(replica);
     let count = "SELECT count(*) FROM sql_pages";
     replica
         .store()
@@ -139,18 +148,64 @@ fn a_reader_keeps_its_version_and_no_page_outlives_its_readers() {
 }
 
 #[test]
+fn a_reader_keeps_one_copy_until_room_or_time_runs_out() {
+    let replica = with_table();
+    replica.commit(&fill(200));
+    let rewrite =
+        |letter| replica.commit(&format!("UPDATE t SET x = printf('%.4000c', '{letter}')"));
+    let expires = |seconds, has_room| {
+        let now = Instant::default() + Duration::from_secs(seconds);
+        sweep(&replica).expire_pins(&replica.mvcc, now, Duration::from_secs(60), has_room)
+    };
+    let (oldest, before) = (replica.view(), content(&*replica.view()));
+    "abc".chars().for_each(rewrite);
+    assert_eq!(stored_pages(&replica), oldest.count() + 201);
+    assert!(content(&*oldest) == before);
+    let older = replica.view();
+    rewrite('d');
+    let views = [oldest, older, replica.view()];
+    let expired = || views.each_ref().map(|view| view.pin.has_expired());
+    assert!(!expires(0, true) && expires(0, false) && !expires(59, false));
+    assert_eq!(expired(), [true, false, false]);
+    assert!(expires(60, true));
+    assert_eq!(expired(), [true, true, false]);
+    assert_eq!(stored_pages(&replica), views[2].count());
+    assert!(!replica.mvcc.needs_sweep());
+}
+
+#[test]
+fn abandoned_parts_are_swept_also_after_a_start() {
+    let replica = with_table();
+    let parts = prepared(&replica, &fill(200));
+    replica.apply(parts[0].clone()).unwrap().unwrap();
+    assert_eq!(stored_pages(&replica), 130);
+    let part = abandonment(&replica.view().database, 7);
+    replica.apply(Action::Change(part)).unwrap().unwrap();
+    replica.mvcc.reset();
+    assert_eq!(stored_pages(&replica), 2);
+    assert_eq!(
+        replica.apply(parts[1].clone()).unwrap(),
+        Err(Refusal::Outdated)
+    );
+}
+
+#[test]
 fn a_dump_between_two_parts_lets_its_receiver_finish_the_change() {
     let (sender, receiver) = (with_table(), Replica::in_memory());
     sender.commit(&fill(60));
     let parts = prepared(&sender, &fill(200));
     sender.apply(parts[0].clone()).unwrap().unwrap();
-    let (_pinned, applied) = (sender.view(), sender.applied().unwrap());
-    let mut dump = Dump::new(&sender.store(), applied).unwrap();
+    let applied = sender.applied().unwrap();
+    let mut dump = Dump::new(&sender.store(), &sender.mvcc, || {
+        Ok::<_, rusqlite::Error>(applied)
+    })
+    .unwrap();
     sender.apply(parts[1].clone()).unwrap().unwrap();
     let expected = content(&*sender.view());
     sender.commit("DELETE FROM t");
     sender.commit("INSERT INTO t VALUES (1)");
 
+    assert!(!sweep(&sender).expire_pins(&sender.mvcc, Instant::default(), Duration::ZERO, false));
     while let Some(piece) = dump.next_piece(&sender.store(), Scope::Replica).unwrap() {
         assert!(load(&receiver.store(), "", &piece).unwrap());
     }

@@ -7,19 +7,19 @@ use quorate_base::proto::store::sql_command::Action;
 use quorate_base::proto::store::{LogId, SqlCommand, SqlCreate, SqlDatabase};
 use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::store::{self, Refusal};
-use quorate_sql::{Limits, Mode, Pages, Pin, Pins, Session, SqlError, patch, script};
+use quorate_sql::{Limits, Mode, Mvcc, Pages, Pin, Session, SqlError, patch, script};
 use rusqlite::Connection;
 
 pub(crate) struct Replica {
     connection: Arc<Mutex<Connection>>,
-    pins: Pins,
+    pub(crate) mvcc: Mvcc,
     pub(crate) term: u64,
 }
 
 pub(crate) struct View {
     connection: Arc<Mutex<Connection>>,
     pub(crate) database: SqlDatabase,
-    _pin: Pin,
+    pub(crate) pin: Pin,
 }
 
 impl Pages for View {
@@ -42,7 +42,7 @@ impl Replica {
         connection.execute_batch(mark).unwrap();
         let replica = Self {
             connection: Arc::new(Mutex::new(connection)),
-            pins: Pins::default(),
+            mvcc: Mvcc::default(),
             term: 1,
         };
         let create = Action::Create(SqlCreate::default());
@@ -72,17 +72,19 @@ impl Replica {
             term,
             index: applied + 1,
         };
-        let outcome = store::apply(&transaction, at, &command, self.pins.horizon(applied))?;
+        let outcome = store::apply(&transaction, at, &command, &self.mvcc)?;
         transaction.execute("UPDATE mark SET applied = ?1", [at.index])?;
         transaction.commit()?;
-        Ok(outcome)
+        self.mvcc.committed();
+        Ok(outcome.map(drop))
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
+        let (database, pin) = self.mvcc.open(&self.store(), "db").unwrap().unwrap();
         Arc::new(View {
-            _pin: self.pins.pin(),
+            pin,
             connection: Arc::clone(&self.connection),
-            database: store::database(&self.store(), "db").unwrap().unwrap(),
+            database,
         })
     }
 

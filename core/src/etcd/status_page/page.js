@@ -89,10 +89,13 @@ function drawHeader({ node, status, kubernetes }) {
       : " The loss of one failure domain can stop the cluster.";
   }
   if (status.planner.reason !== "settled") detail += ` Roles: ${status.planner_says}.`;
+  const [sql] = status.nodes.flatMap((node) => (node.contact === "responding" && node.sql) || [])
+    .sort((a, b) => a.budget_bytes - b.budget_bytes);
+  if (sql) detail += ` SQL: ${bytes(sql.live_bytes)} of ${bytes(sql.live_limit_bytes)}, and ${bytes(sql.stored_bytes)} with old pages.`;
   say("detail", detail);
 }
 
-const MILD = /^(lost_member|mended|slow_disk|long_link|clock|certificate|no_compaction|quota|dropped_batch|two_.*|settings)$/;
+const MILD = /^(lost_member|mended|slow_disk|long_link|clock|certificate|no_compaction|quota|sql_budget|dropped_batch|two_.*|settings)$/;
 
 // The node sends the most urgent finding first.
 function drawTrouble(status) {

@@ -85,6 +85,11 @@ pub(super) fn start(node: &NodeHandle, quota_guard: Option<Arc<QuotaGuard>>) -> 
     let mut tasks = vec![
         runtime::spawn(state_watch.run()),
         runtime::spawn(space_guard.run()),
+        runtime::spawn(Arc::clone(&node.context.sql_guard).watch()),
+        runtime::spawn(
+            Arc::clone(&node.context.sql_guard).sweep(config.sql.limits.transaction_time),
+        ),
+        runtime::spawn(node.sql.abandon_stalled_changes()),
         runtime::spawn(probation::run(replica())),
         runtime::spawn(shrinker::run(replica())),
         runtime::spawn(first_command.run()),

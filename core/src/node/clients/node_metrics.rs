@@ -42,6 +42,7 @@ impl NodeMetrics {
         self.write_peers(page);
         self.write_own(page);
         self.sql.write_metrics(page);
+        self.write_sql_space(page);
         self.write_state(page).await;
         write_cluster(page, self.status.latest().as_deref());
         runtime::blocking(|| {
@@ -135,6 +136,20 @@ impl NodeMetrics {
         page.counter("quorate_repairs_total", help, repairs.count);
         let help = "Whether this node's data wait for a repair, or for its end.";
         page.gauge("quorate_repair_due", help, u8::from(repairs.is_due));
+    }
+
+    fn write_sql_space(&self, page: &mut Exposition) {
+        let space = self.node.sql_guard.space().unwrap_or_default();
+        let help = "Space that the newest versions of all SQL databases need.";
+        page.gauge("quorate_sql_live_bytes", help, space.live);
+        let help = "Space beyond which the SQL databases do not grow.";
+        page.gauge("quorate_sql_live_limit_bytes", help, space.live_limit);
+        let help = "Space of all pages of SQL: live, old and staged ones.";
+        page.gauge("quorate_sql_stored_bytes", help, space.stored);
+        let help = "Space of the temporary files of SQL.";
+        page.gauge("quorate_sql_temporary_bytes", help, space.temporary);
+        let help = "Limit of the stored and the temporary space together.";
+        page.gauge("quorate_sql_budget_bytes", help, space.budget);
     }
 
     fn write_peers(&self, page: &mut Exposition) {

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use super::status_board::StatusBoard;
 use crate::ids::NodeId;
 use crate::membership::health::SaidOfLog;
-use crate::membership::status::NodeReport;
+use crate::membership::status::{NodeReport, SqlStatus};
 use crate::node::discovery::known_members::KnownMembers;
 use crate::proto::peer::{RepairReport, ReportResponse};
 use crate::raft::replica::Replica;
@@ -123,6 +123,7 @@ impl Inquiry {
             compacted_revision: has_state.then_some(report.compacted),
             database_bytes: has_state.then_some(report.database_bytes),
             bytes_in_use: has_state.then_some(report.database_bytes_in_use),
+            sql: report.sql.and_then(SqlStatus::of),
             lacks_raft: report.holds_log && report.term == 0,
             received: Some(runtime::wall()),
             other_aims: Some(printable(&report.aims))

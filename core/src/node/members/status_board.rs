@@ -266,7 +266,7 @@ impl StatusBoard {
     /// When the state cannot be read.
     pub(crate) async fn report(&self) -> std::io::Result<ReportResponse> {
         let view = self.node.members.view();
-        let report = self.node.replica.report().await?;
+        let report = self.node.sql_guard.report().await?;
         let expires = self.certificate_validity().not_after;
         let problem = Some(report.problem.clone()).filter(|problem| !problem.is_empty());
         let problems = problem.into_iter().chain(self.shortages.report());

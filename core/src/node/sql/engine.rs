@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
+use super::credit::{Credit, Spent};
 use crate::metrics::Counter;
+use crate::node::guards::sql_guard::SqlGuard;
 use crate::proto::store::command::Body;
 use crate::proto::store::sql_command::Action;
-use crate::proto::store::{SqlChange, SqlCommand};
+use crate::proto::store::{SqlChange, SqlCommand, SqlDatabase};
 use crate::raft::proposer::ProposeError;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, fails};
-use crate::sql::{Limits, Scratch, SqlError};
+use crate::sql::{Limits, Scratch, SqlError, store};
 use crate::state::reader_pool::Readers;
-use crate::state::{Rejection, Response, SqlView};
+use crate::state::{Rejection, Response, SqlView, StateError};
 use crate::transport::{Holder, Pool};
 
 /// The pool of statements that run at once on a node. One database gets half of it, and each
@@ -28,6 +30,7 @@ pub(super) struct Engine {
     pub(super) replica: Arc<Replica>,
     pub(super) limits: Limits,
     pub(super) scratch: Scratch,
+    credit: Arc<Credit>,
     /// The transactions with changes that this node has committed.
     pub(super) commits: Counter,
     /// The memory of large results and paused statements.
@@ -38,13 +41,14 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    pub(super) fn new(replica: Arc<Replica>, limits: Limits, scratch: Scratch) -> Self {
+    pub(super) fn new(replica: Arc<Replica>, limits: Limits, guard: &Arc<SqlGuard>) -> Self {
         let largest = limits.response_bytes.max(Limits::default().response_bytes)
             * super::transaction::VALUES_PER_BYTE;
         Self {
+            credit: Credit::new(Arc::clone(&replica), Arc::clone(guard)),
             replica,
             limits,
-            scratch,
+            scratch: guard.scratch.clone(),
             commits: Counter::default(),
             results: Pool::new(RESPONSES * largest, 2 * largest),
             slots: Pool::new(STATEMENTS, 1),
@@ -60,12 +64,18 @@ impl Engine {
         }
     }
 
-    /// Readers that see everything that this node has told a client.
-    pub(super) async fn readers(&self) -> Result<Arc<Readers>, SqlError> {
+    /// Readers whose views see everything that this node has told a client.
+    async fn readers(&self) -> Result<Arc<Readers>, SqlError> {
         let behind = || SqlError::unavailable("this node has not caught up");
         self.replica.local_barrier(0).await.map_err(|_| behind())?;
-        let readers = self.replica.serving_readers().await;
-        readers.map_err(SqlError::unavailable)?.ok_or_else(behind)
+        self.replica.sql_readers().await.ok_or_else(behind)
+    }
+
+    /// All databases, as [`Self::readers`] see them.
+    pub(super) async fn databases(&self) -> Result<Vec<SqlDatabase>, SqlError> {
+        let (readers, mvcc) = (self.readers().await?, self.replica.databases().sql());
+        let all = readers.with(|it| mvcc.databases(it.connection()).map_err(StateError::from));
+        all.map_err(SqlError::unavailable)
     }
 
     /// The database of this name, as [`Self::readers`] see it.
@@ -113,6 +123,54 @@ impl Engine {
 
     /// Brings a command into the log, and waits until it is applied. It is never sent twice.
     pub(super) async fn propose(&self, name: &str, action: Action) -> Result<(), SqlError> {
+        let _spent = Box::pin(self.make_room(name, &action)).await?;
+        self.send(name, action).await
+    }
+
+    /// Waits until all members can apply a command without harm to the keys.
+    async fn make_room(&self, name: &str, action: &Action) -> Result<Option<Spent<'_>>, SqlError> {
+        let Some(database) = self.view(name).await?.map(|view| view.database().clone()) else {
+            return Ok(None);
+        };
+        let part = match action {
+            Action::Change(part) => part,
+            // Nothing may keep a token from being revoked.
+            Action::Token(_) => {
+                let _ = self.clear_staged(&database).await;
+                return Ok(None);
+            }
+            _ => return Ok(None),
+        };
+        if part.part == 0 && part.base == database.version {
+            self.clear_staged(&database).await?;
+        }
+        let mut grown = None;
+        if part.pages > database.pages {
+            let pages = |it: &SqlDatabase| {
+                if it.id == database.id {
+                    part.pages
+                } else {
+                    it.pages
+                }
+            };
+            grown = Some(
+                self.databases()
+                    .await?
+                    .iter()
+                    .map(pages)
+                    .map(store::stored_bytes)
+                    .sum(),
+            );
+        }
+        let spent = self.credit.spend(part, grown).await;
+        if spent.is_err() && part.part > 0 {
+            let _given_up_later = self.abandon(&database).await;
+        }
+        spent.map(Some)
+    }
+
+    /// As [`Self::propose`], for a command that needs no room.
+    pub(super) async fn send(&self, name: &str, action: Action) -> Result<(), SqlError> {
         let command = Body::Sql(SqlCommand {
             database: name.to_owned(),
             action: Some(action),

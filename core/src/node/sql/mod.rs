@@ -12,11 +12,14 @@
 //! | `cursor.rs` | a batch whose results leave in pieces |
 //! | `writer.rs` | the write turn of a database, and the commits that share a log entry |
 //! | `engine.rs` | what all of them need of the replica |
+//! | `credit.rs` | lets a change wait until every member has room for it |
+//! | `staged.rs` | gives up the parts of changes that will not commit |
 //! | `operator.rs` | creates, lists, drops, exports and imports databases |
 //!
-//! No task, thread or connection exists before the first request.
+//! No thread or connection exists before the first request.
 
 mod baton;
+mod credit;
 mod cursor;
 mod engine;
 mod exchange;
@@ -24,6 +27,7 @@ mod operator;
 mod port;
 mod router;
 mod service;
+mod staged;
 mod streams;
 mod transaction;
 mod writer;

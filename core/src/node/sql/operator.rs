@@ -14,7 +14,7 @@ use crate::proto::store::{SqlCreate, SqlDatabase, SqlNothing, SqlToken};
 use crate::runtime;
 use crate::sql::file::{self, Import};
 use crate::sql::{PAGE_BYTES, SqlError, store};
-use crate::state::{Rejection, SqlView, StateError};
+use crate::state::{Rejection, SqlView};
 
 /// Carries out a command, and returns what the operator reads.
 pub(super) async fn manage(
@@ -29,7 +29,7 @@ pub(super) async fn manage(
                 let bytes = u64::from(database.pages) * PAGE_BYTES as u64;
                 format!("{}\t{bytes}", database.name)
             };
-            let lines: Vec<_> = list(&engine).await?.iter().map(line).collect();
+            let lines: Vec<_> = engine.databases().await?.iter().map(line).collect();
             Ok(lines.join("\n"))
         }
         SqlTask::Create => {
@@ -53,8 +53,7 @@ pub(super) async fn manage(
             Ok(lines.join("\n"))
         }
         SqlTask::Remove => {
-            let pages = find(&engine, name).await?.database().pages;
-            remove(&engine, name, pages).await?;
+            remove(&engine, name).await?;
             Ok(format!("{name} is dropped"))
         }
         SqlTask::Export => {
@@ -68,9 +67,8 @@ pub(super) async fn manage(
             let import = opened.await?;
             // No token opens the database before it is complete.
             create(&engine, name, Bytes::new()).await?;
-            let mut sent = 0;
-            if let Err(error) = fill(&engine, name, import, &mut sent).await {
-                return Err(match remove(&engine, name, sent).await {
+            if let Err(error) = fill(&engine, name, import).await {
+                return Err(match remove(&engine, name).await {
                     Ok(()) => error,
                     Err(_) => SqlError::unavailable(format!("{error}. Drop {name}, and try again")),
                 });
@@ -86,13 +84,6 @@ pub(super) async fn manage(
 pub(super) async fn find(engine: &Engine, name: &str) -> Result<Arc<SqlView>, SqlError> {
     let view = engine.view(name).await?;
     view.ok_or_else(|| SqlError::fatal("REFUSED", Rejection::SqlUnknown))
-}
-
-async fn list(engine: &Engine) -> Result<Vec<SqlDatabase>, SqlError> {
-    let readers = engine.readers().await?;
-    let all =
-        readers.with(|reader| store::databases(reader.connection()).map_err(StateError::from));
-    all.map_err(SqlError::unavailable)
 }
 
 /// A new token, and its hash. The log has only the hash.
@@ -143,7 +134,7 @@ fn check_name(kind: &str, name: &str) -> Result<(), SqlError> {
 
 async fn create(engine: &Engine, name: &str, token_hash: Bytes) -> Result<(), SqlError> {
     check_name("database", name)?;
-    if list(engine).await?.len() >= engine.limits.databases {
+    if engine.databases().await?.len() >= engine.limits.databases {
         let why = "there are too many databases: see --sql-max-databases";
         return Err(SqlError::fatal("REFUSED", why));
     }
@@ -152,29 +143,12 @@ async fn create(engine: &Engine, name: &str, token_hash: Bytes) -> Result<(), Sq
     engine.propose(name, create).await
 }
 
-/// Drops a database, and lets all nodes delete its `pages` in small steps.
-async fn remove(engine: &Engine, name: &str, pages: u32) -> Result<(), SqlError> {
-    engine.propose(name, Action::Remove(SqlNothing {})).await?;
-    for _ in 0..pages.div_ceil(store::SWEEP_PAGES) {
-        if engine
-            .propose(name, Action::Sweep(SqlNothing {}))
-            .await
-            .is_err()
-        {
-            // Later commands delete what is left.
-            break;
-        }
-    }
-    Ok(())
+async fn remove(engine: &Engine, name: &str) -> Result<(), SqlError> {
+    engine.propose(name, Action::Remove(SqlNothing {})).await
 }
 
-/// Sends a file as one change. `sent` counts its pages.
-async fn fill(
-    engine: &Engine,
-    name: &str,
-    import: Arc<Import>,
-    sent: &mut u32,
-) -> Result<(), SqlError> {
+/// Sends a file as one change.
+async fn fill(engine: &Engine, name: &str, import: Arc<Import>) -> Result<(), SqlError> {
     let empty = find(engine, name).await?.database().clone();
     if empty.pages > 0 {
         return Err(SqlError::fatal(
@@ -186,7 +160,6 @@ async fn fill(
         let (import, empty) = (Arc::clone(&import), empty.clone());
         let part = runtime::blocking(move || import.part(&empty, number)).await?;
         let is_last = !part.more;
-        *sent = part.patches.last().map_or(*sent, |patch| patch.page);
         engine.propose_part(name, part).await?;
         if is_last {
             break;

@@ -26,7 +26,7 @@ use crate::proto::admin::{Done, ManageSqlRequest, SqlReply, SqlRequest};
 use crate::proto::store::SqlDatabase;
 use crate::runtime;
 use crate::sql::hrana::{Call, Reply};
-use crate::sql::{Limits, Mode, Scratch, SqlError, store};
+use crate::sql::{Limits, Mode, SqlError, store};
 use crate::state::SqlView;
 use crate::transport::Pool;
 
@@ -94,8 +94,11 @@ fn add_line(lines: &mut Vec<u8>, value: &impl Serialize) {
 
 impl SqlService {
     pub(crate) fn new(node: Arc<NodeContext>) -> Self {
-        let scratch = Scratch::new(runtime::disk(), &node.config.data_dir);
-        let engine = Engine::new(Arc::clone(&node.replica), node.config.sql.limits, scratch);
+        let engine = Engine::new(
+            Arc::clone(&node.replica),
+            node.config.sql.limits,
+            &node.sql_guard,
+        );
         Self {
             node,
             engine: Arc::new(engine),
@@ -110,6 +113,11 @@ impl SqlService {
 
     pub(super) fn limits(&self) -> Limits {
         self.engine.limits
+    }
+
+    /// The task that gives up stalled changes, for as long as the node runs.
+    pub(crate) fn abandon_stalled_changes(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.engine).abandon_stalled_changes()
     }
 
     /// Writes the metrics of what this node has served itself.

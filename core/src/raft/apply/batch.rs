@@ -1,16 +1,19 @@
 //! A batch of committed entries on its way into the state, in one SQLite transaction.
 //!
-//! A batch ends early when its responses grow large. If no client waits for a response, as on a
-//! follower, the state reads nothing to build it.
+//! A batch ends early when its responses or its pages of SQL grow large. If no client waits for a
+//! response, as on a follower, the state reads nothing to build it.
 
 use std::collections::VecDeque;
 
 use super::observe;
 use crate::event::Event;
 use crate::proto::store;
+use crate::proto::store::command::Body;
+use crate::proto::store::sql_command::Action;
 use crate::raft::convert;
 use crate::raft::types::Entry;
 use crate::runtime;
+use crate::sql::Mvcc;
 use crate::state::{Durability, Response, State, StateError, check, decode, is_brief};
 
 /// Bytes of responses after which a batch ends. The response to a single entry may be larger.
@@ -20,6 +23,8 @@ const RESPONSE_BYTES: usize = 16 << 20;
 const HELD_BYTES: usize = 4 << 20;
 /// A batch with more entries than this is not brief.
 const BRIEF_ENTRIES: usize = 16;
+/// A change of more pages of SQL than this is not brief.
+const BRIEF_PAGES: usize = 8;
 /// A batch with more bytes of commands than this is not brief. A brief batch is applied inline, on
 /// the thread that runs the rest of the node.
 const BRIEF_BYTES: usize = 64 << 10;
@@ -61,10 +66,7 @@ impl Batch {
             let command = entry.payload.command.clone();
             let membership = entry.payload.membership.as_ref();
             let command = command.map(|bytes| decode(id, bytes)).transpose()?;
-            let bytes = match command.as_ref().and_then(|command| command.body.as_ref()) {
-                Some(store::command::Body::Sql(sql)) => crate::sql::store::written_bytes(sql),
-                _ => entry.payload.weight(),
-            };
+            let bytes = entry.payload.weight();
             Ok(DecodedEntry {
                 id,
                 command,
@@ -83,8 +85,16 @@ impl Batch {
     }
 
     /// Whether applying takes a few microseconds only.
-    pub(crate) fn is_brief(&self) -> bool {
-        let brief = |command: &Option<store::Command>| command.as_ref().is_none_or(is_brief);
+    pub(crate) fn is_brief(&self, mvcc: &Mvcc) -> bool {
+        let brief = |command: &Option<store::Command>| {
+            command.as_ref().is_none_or(|command| match &command.body {
+                Some(Body::Sql(store::SqlCommand {
+                    database,
+                    action: Some(Action::Change(part)),
+                })) => !part.more && part.patches.len() <= BRIEF_PAGES && mvcc.is_warm(database),
+                _ => is_brief(command),
+            })
+        };
         self.entries.len() <= BRIEF_ENTRIES
             && self.bytes() <= BRIEF_BYTES
             && self
@@ -107,13 +117,15 @@ impl Batch {
                 .entries
                 .back()
                 .is_some_and(|entry| observe::is_compared(entry.id.index));
-        let enough = state.held_weight() + self.bytes()
-            >= runtime::limit!("limit/batch.held-bytes", HELD_BYTES);
+        let room = runtime::limit!("limit/batch.held-bytes", HELD_BYTES)
+            .saturating_sub(state.held_weight());
         let mut batch = state.begin()?;
         let mut responses = Vec::with_capacity(self.entries.len());
         let (mut response_bytes, mut bytes, mut last) = (0, 0, store::LogId::default());
         let (mut about_the_cluster, mut events) = (false, Vec::new());
+        let (sql_held, mut sql_bytes) = (batch.sql_bytes(), 0);
         while response_bytes < RESPONSE_BYTES
+            && sql_bytes < HELD_BYTES
             && let Some(entry) = self.entries.pop_front()
         {
             let (command, membership) = (entry.command.as_ref(), entry.membership.as_ref());
@@ -139,13 +151,15 @@ impl Batch {
             response_bytes += response.as_ref().map_or(0, Response::weight);
             responses.push(response);
             bytes += entry.bytes;
+            sql_bytes = batch.sql_bytes().saturating_sub(sql_held);
             last = entry.id;
             if pause_after == Some(last.index) {
                 break;
             }
         }
         let whole = self.entries.is_empty();
-        if may_hold && !enough && !compared {
+        bytes += sql_bytes;
+        if may_hold && bytes < room && !compared {
             batch.hold(bytes)?;
         } else {
             batch.commit(Durability::Lazy)?;

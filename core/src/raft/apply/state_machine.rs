@@ -15,7 +15,6 @@
 //! copied until a follower needs the bytes.
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,8 +68,7 @@ pub struct Progress {
 pub struct StateMachine {
     state: Arc<Mutex<State>>,
     deferred: DeferredCommit,
-    /// The directory of the state's database.
-    directory: PathBuf,
+    databases: Databases,
     log: Log,
     snapshots: Snapshots,
     /// Holds the last durable point, which openraft sees as the current snapshot.
@@ -106,7 +104,7 @@ impl StateMachine {
         let machine = Self {
             state,
             deferred,
-            directory: databases.directory().to_owned(),
+            databases: databases.clone(),
             log,
             snapshots,
             positions: StateProgress::found(found),
@@ -205,7 +203,7 @@ impl StateMachine {
     /// once there is space again.
     fn has_room(&self) -> bool {
         runtime::disk()
-            .free_bytes(&self.directory)
+            .free_bytes(self.databases.directory())
             .is_ok_and(|free| free >= HELD_ROOM)
     }
 
@@ -221,7 +219,7 @@ impl StateMachine {
         }
         fault_point!("buggify/apply.begun");
         let decoded = Batch::new(&batch).map_err(io::Error::other)?;
-        let brief = decoded.is_brief() && self.own_digest.awaited().is_none();
+        let brief = decoded.is_brief(self.databases.sql()) && self.own_digest.awaited().is_none();
         self.applying.fetch_max(last.index, Ordering::SeqCst);
         let mut responders = batch.into_iter().map(|(_, responder)| responder);
         let mut rest = Some(decoded);

@@ -511,6 +511,7 @@ impl Replica {
         if deferred.is_holding() {
             let usage = deferred.run(State::usage).await;
             let usage = usage.map_err(io::Error::other)?;
+            report.sql = Some(usage.sql);
             report.revision = deferred.revision().0;
             report.compacted = deferred.feed().compacted().0;
             report.database_bytes = usage.file_bytes;
@@ -521,13 +522,17 @@ impl Replica {
             return Ok(report);
         };
         let figures = runtime::blocking(move || {
-            readers.with(|reader| Ok::<_, StateError>((reader.revisions()?, reader.size()?)))
+            readers.with(|reader| {
+                Ok::<_, StateError>((reader.revisions()?, reader.size()?, reader.usage().ok()))
+            })
         });
-        let (revisions, (bytes, in_use)) = figures.await.map_err(io::Error::other)?;
+        let (revisions, (bytes, in_use), usage) = figures.await.map_err(io::Error::other)?;
         report.revision = revisions.current.0;
         report.compacted = revisions.compacted.0;
         report.database_bytes = bytes;
-        report.database_bytes_in_use = in_use;
+        // A damaged table must not keep the node from reporting its damage.
+        report.sql = usage.as_ref().map(|usage| usage.sql);
+        report.database_bytes_in_use = usage.map_or(in_use, |usage| usage.bytes);
         Ok(report)
     }
 }

@@ -70,12 +70,24 @@ impl Replica {
     /// # Errors
     /// When what is applied cannot be committed to the database.
     pub async fn serving_readers(&self) -> Result<Option<Arc<Readers>>, StateError> {
+        self.recovered_readers(true).await
+    }
+
+    /// As [`Self::serving_readers`], without a commit. Only views of SQL see all through these.
+    pub async fn sql_readers(&self) -> Option<Arc<Readers>> {
+        self.recovered_readers(false).await.ok()?
+    }
+
+    async fn recovered_readers(&self, commits: bool) -> Result<Option<Arc<Readers>>, StateError> {
         loop {
             let turn = self.turns.load(Ordering::SeqCst);
             if self.wait_recovered().await.is_err() {
                 return Ok(None);
             }
-            let readers = self.readers().await?;
+            if commits {
+                self.commit_applied().await?;
+            }
+            let readers = self.committed();
             if self.uncommitted.load(Ordering::SeqCst) {
                 return Ok(None);
             }

@@ -11,6 +11,9 @@
 
 use std::sync::Arc;
 
+use quorate_sql::Mvcc;
+use quorate_sql::store::Visible;
+
 use super::alarms::Raised;
 use super::auth::{Auth, SharedAuth};
 use super::change::{Change, Failure, Listening, ResponseReader};
@@ -20,7 +23,7 @@ use super::feed::{FeedWriter, LeaseChange, Published};
 use super::keyspace::Keyspace;
 use super::reader::{Lease, Roster};
 use super::response::{Response, SystemResponse};
-use super::{State, auth_tables, cluster_tables, command, compact, lease, validate};
+use super::{State, auth_tables, cluster_tables, command, compact, lease, sql_space, validate};
 use crate::ids::{LeaseId, Revision};
 use crate::proto::etcdserverpb::{CompactionResponse, ResponseHeader};
 use crate::proto::mvccpb::Event;
@@ -53,7 +56,9 @@ pub(super) struct HeldTransaction {
 pub struct Batch<'s> {
     connection: &'s DatabaseConnection,
     keyspace: Keyspace<'s>,
-    sql_pins: &'s quorate_sql::Pins,
+    mvcc: &'s Mvcc,
+    /// When readers may see the commands of SQL in this batch. `None` without such commands.
+    sql_visible: Option<Visible>,
     counters: &'s mut Counters,
     membership: &'s mut Option<(LogId, Membership)>,
     auth: &'s mut Arc<Auth>,
@@ -104,7 +109,8 @@ impl<'s> Batch<'s> {
             feeds: feeds && listening != Listening::Nothing,
             lease_changes: Vec::new(),
             keyspace: Keyspace::new(connection),
-            sql_pins: &state.databases.sql_pins,
+            mvcc: state.databases.sql(),
+            sql_visible: None,
             counters_before,
             held: &mut state.held,
             lost: &mut state.lost,
@@ -196,6 +202,13 @@ impl<'s> Batch<'s> {
         Revision(self.counters.revision)
     }
 
+    /// About how many bytes the commit will write for pages of SQL, with those of held batches. A
+    /// patch of a few bytes rewrites its page, so the size of an entry says little about that.
+    #[must_use]
+    pub fn sql_bytes(&self) -> usize {
+        self.mvcc.uncommitted_pages() * 2 * quorate_sql::PAGE_BYTES
+    }
+
     /// The SQL database of this name, with the entries of this batch.
     pub fn sql_database(&self, name: &str) -> Result<Option<SqlDatabase>, StateError> {
         Ok(quorate_sql::store::database(self.connection, name)?)
@@ -219,7 +232,11 @@ impl<'s> Batch<'s> {
     /// # Errors
     /// The errors of that commit.
     pub fn hold(mut self, weight: usize) -> Result<(), StateError> {
-        if self.system_changed || self.new_membership.is_some() || self.auth_before.is_some() {
+        if self.system_changed
+            || self.sql_visible == Some(Visible::AfterCommit)
+            || self.new_membership.is_some()
+            || self.auth_before.is_some()
+        {
             return self.commit(Durability::Lazy);
         }
         self.open = false;
@@ -228,6 +245,9 @@ impl<'s> Batch<'s> {
             weight: 0,
         });
         held.weight += weight;
+        if self.sql_visible.is_some() {
+            self.mvcc.show();
+        }
         self.publish();
         Ok(())
     }
@@ -245,6 +265,7 @@ impl<'s> Batch<'s> {
             self.shared_auth.set(self.auth);
         }
         self.connection.prepare_cached("COMMIT")?.execute([])?;
+        self.mvcc.committed();
         self.open = false;
         *self.held = None;
         if let Some(membership) = self.new_membership.take() {
@@ -307,13 +328,14 @@ impl<'s> Batch<'s> {
                     Ok(Response::System(SystemResponse::Done))
                 }
                 Body::Sql(sql) => {
-                    // A reader that begins now sees the state before this transaction.
-                    let committed = self.counters_before.log_id.map_or(0, |id| id.index);
-                    let horizon = self.sql_pins.horizon(committed);
-                    let applied = quorate_sql::store::apply(self.connection, log_id, sql, horizon);
-                    applied
-                        .map_err(StateError::from)?
-                        .map_err(Rejection::from)?;
+                    let apply =
+                        || quorate_sql::store::apply(self.connection, log_id, sql, self.mvcc);
+                    let visible = self.sql_visible.get_or_insert(Visible::AtOnce);
+                    let applied =
+                        sql_space::counted(self.connection, apply).map_err(StateError::from)?;
+                    if applied.map_err(Rejection::from)? == Visible::AfterCommit {
+                        *visible = Visible::AfterCommit;
+                    }
                     Ok(Response::System(SystemResponse::Done))
                 }
                 body if command::target(body) == Target::Auth => {
@@ -417,6 +439,10 @@ impl Drop for Batch<'_> {
             // The batches that were held before this one are undone too, although clients already
             // got their responses.
             *self.lost |= self.held.take().is_some();
+            // A lost state writes nothing more, and its readers must not go back in time.
+            if self.sql_visible.is_some() && !*self.lost {
+                self.mvcc.reset();
+            }
             *self.counters = self.counters_before;
             if let Some(before) = self.auth_before.take() {
                 self.shared_auth.set(&before);

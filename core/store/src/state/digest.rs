@@ -117,6 +117,7 @@ impl Digester {
                 last.map_or(Part::Sql, Part::LeaseKeys)
             }
             Part::Sql => {
+                view.release_history();
                 let Some(piece) = view.sql_piece(quorate_sql::Scope::Content)? else {
                     return Ok(Some(finish(view, hash.clone())));
                 };

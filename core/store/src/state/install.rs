@@ -28,12 +28,12 @@ use super::keyspace::{KeyVersion, Keyspace, NewVersion};
 use super::position::{HIGHEST_JUMP, Position};
 use super::snapshot::STREAM_FORMAT;
 use super::snapshot_view::Records;
-use super::{State, alarms, cluster_tables, durable_point, schema};
+use super::{State, alarms, cluster_tables, durable_point, schema, sql_space};
 use crate::proto::store::snapshot_chunk::Content;
 use crate::proto::store::{
     LogId, SnapshotChunk, SnapshotEnd, SnapshotHead, SnapshotRecords, SnapshotVersion,
 };
-use crate::storage::free_pages::bytes_in_use;
+use crate::storage::free_pages::bytes_in_trees;
 use crate::storage::sqlite::{self, Synchronous};
 
 /// The tables that are built beside the old ones.
@@ -66,6 +66,8 @@ pub(super) struct Staging {
     is_complete: bool,
     /// The bytes of the pages that the received tables take.
     pub(super) bytes: u64,
+    /// The part of them that SQL takes.
+    sql_bytes: u64,
 }
 
 /// The progress of a transfer.
@@ -110,7 +112,7 @@ impl State {
             )));
         }
         staging.next += 1;
-        let used_before = bytes_in_use(&self.connection)?;
+        let used_before = bytes_in_trees(&self.connection)?;
         match content {
             Content::Head(_) => {}
             Content::Records(records) => staging.add_records(&self.connection, records)?,
@@ -127,7 +129,11 @@ impl State {
             Content::End(end) => staging.end(&self.connection, end)?,
         }
         staging.checksum.update(message);
-        staging.bytes += bytes_in_use(&self.connection)?.saturating_sub(used_before);
+        let added = bytes_in_trees(&self.connection)?.saturating_sub(used_before);
+        staging.bytes += added;
+        if matches!(content, Content::Sql(_)) {
+            staging.sql_bytes += added;
+        }
         Ok(if staging.is_complete {
             Staged::Whole
         } else {
@@ -150,14 +156,10 @@ impl State {
         // The new rights are published before anybody can read the new state.
         self.shared_auth.set(&self.auth);
         sqlite::set_synchronous(&self.connection, Synchronous::Full)?;
-        let replaced = replace(
-            &self.connection,
-            &staging.records,
-            &counters,
-            membership.as_ref(),
-        );
+        let replaced = replace(&self.connection, &staging, &counters, membership.as_ref());
         sqlite::set_synchronous(&self.connection, Synchronous::Normal)?;
         replaced.inspect_err(|error| self.connection.forbid_writes(error))?;
+        self.databases.sql().replaced();
         self.counters = counters;
         self.membership = membership;
         self.raised = Raised::read(&self.connection)?;
@@ -209,6 +211,7 @@ impl Staging {
             partial: None,
             is_complete: false,
             bytes: 0,
+            sql_bytes: 0,
         })
     }
 
@@ -382,7 +385,9 @@ pub(super) fn drop_staged(connection: &Connection) -> Result<(), StateError> {
 
 fn replace(
     connection: &Connection,
-    records: &Records,
+    Staging {
+        records, sql_bytes, ..
+    }: &Staging,
     counters: &Counters,
     membership: Option<&(LogId, crate::proto::store::Membership)>,
 ) -> Result<(), StateError> {
@@ -392,6 +397,7 @@ fn replace(
             "DROP TABLE {table}; ALTER TABLE staged_{table} RENAME TO {table}"
         ))?;
     }
+    sql_space::set_bytes(&transaction, *sql_bytes)?;
     cluster_tables::replace(&transaction, records)?;
     records
         .auth

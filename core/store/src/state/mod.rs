@@ -29,7 +29,7 @@
 //! | `snapshot`, `install`, `install_cache` | sending and receiving the state |
 //! | `versions` | all versions of the keyspace, for copies in another format |
 //! | `audit` | compares memory with the database, for simulators |
-//! | `sql_view` | one version of an SQL database |
+//! | `sql_view`, `sql_space` | one version of an SQL database; the pages of the file that SQL takes |
 //! | `feed`, `lease_clock` | the newest changes, in memory; when leases expire |
 //! | `response`, `error` | responses, rejections, and failures of this node |
 //!
@@ -84,6 +84,7 @@ mod schema;
 mod snapshot;
 mod snapshot_view;
 mod space;
+mod sql_space;
 mod sql_view;
 mod statement;
 mod txn;
@@ -148,6 +149,8 @@ pub struct State {
     pins: snapshot_view::Pins,
     /// A snapshot that is being received.
     staging: Option<install::Staging>,
+    /// The rows of SQL that sweeps have deleted since their last checkpoint.
+    swept_sql_rows: usize,
 }
 
 impl State {
@@ -156,10 +159,13 @@ impl State {
         let connection = databases.writer(&LAYOUT, Synchronous::Normal, mode)?;
         install::drop_staged(&connection)?;
         let counters = Counters::read(&connection)?;
-        // This state may be older than one that the process had open before.
-        let _ = databases
-            .sql_pins
-            .horizon(counters.log_id.map_or(0, |id| id.index));
+        databases.sql().reset();
+        // The keys of a file with damaged pages of SQL can still be read.
+        if let Err(error) = sql_space::check_count(&connection).map_err(StateError::from)
+            && !error.is_damage()
+        {
+            return Err(error);
+        }
         let membership = counters::read_membership(&connection)?;
         let auth = Arc::new(Auth::read(&connection)?);
         let shared_auth = SharedAuth::default();
@@ -180,6 +186,7 @@ impl State {
             databases: databases.clone(),
             pins: snapshot_view::Pins::default(),
             staging: None,
+            swept_sql_rows: 0,
         })
     }
 
@@ -268,6 +275,7 @@ impl State {
         let committed = sound.and_then(|()| {
             self.counters.write(&self.connection)?;
             self.connection.prepare_cached("COMMIT")?.execute([])?;
+            self.databases.sql().committed();
             Ok(())
         });
         if committed.is_err() {

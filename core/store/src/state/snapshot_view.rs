@@ -119,20 +119,20 @@ pub(super) struct SnapshotView {
     next: Position,
     end: Position,
     sql: Dump,
-    _pin: Pin,
-    _sql_pin: quorate_sql::Pin,
+    pin: Option<Pin>,
 }
 
 impl SnapshotView {
     pub(super) fn new(databases: &Databases, pins: &Pins) -> Result<Self, StateError> {
         let pin = pins.pin();
         let reader = Reader::open(databases)?;
-        let sql_pin = databases.sql_pins.pin();
         let (counters, sql, membership, records) = reader.at_one_state(|connection| {
-            let counters = Counters::read(connection)?;
+            let applied =
+                || Counters::read(connection).map(|it| it.log_id.map_or(0, |id| id.index));
+            let sql = Dump::new(connection, databases.sql(), applied)?;
             Ok::<_, StateError>((
-                counters,
-                Dump::new(connection, counters.log_id.map_or(0, |id| id.index))?,
+                Counters::read(connection)?,
+                sql,
                 counters::read_membership(connection)?,
                 records(connection, &reader)?,
             ))
@@ -150,8 +150,7 @@ impl SnapshotView {
             next: Position::NONE,
             end,
             sql,
-            _pin: pin,
-            _sql_pin: sql_pin,
+            pin: Some(pin),
         })
     }
 
@@ -167,6 +166,11 @@ impl SnapshotView {
     pub(super) fn rewind(&mut self) {
         self.next = Position::NONE;
         self.sql.rewind();
+    }
+
+    /// Lets compaction free space while the SQL databases are read. No version may be read later.
+    pub(super) fn release_history(&mut self) {
+        self.pin.take();
     }
 
     /// Reads the next piece of the SQL databases; `None` after the last.

@@ -3,16 +3,18 @@
 //! A node with a nearly full disk refuses the commands that add data. A deletion frees
 //! space only after compaction, and first takes some: each deleted key gets one more version.
 
+use quorate_sql::store::{databases, stored_bytes};
 use rusqlite::Connection;
 
 use super::error::StateError;
 use super::reader::Reader;
 use super::scan::Bounds;
-use super::{State, alarms};
+use super::{State, alarms, sql_space};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::{AlarmMember, RequestOp, TxnRequest};
+use crate::proto::peer::SqlSpace;
 use crate::proto::store::sql_command::Action;
-use crate::proto::store::{Command, command::Body};
+use crate::proto::store::{Command, SqlCommand, command::Body};
 use crate::storage::free_pages;
 
 /// Bytes that the deletion of one key of a range writes, besides copies of the key.
@@ -38,7 +40,9 @@ pub(super) fn adds(body: &Body) -> bool {
         Body::Put(_) | Body::LeaseGrant(_) => true,
         Body::Txn(txn) => !operations(txn).all(only_deletes),
         Body::Sql(sql) => match sql.action {
-            Some(Action::Create(_) | Action::Change(_)) | None => true,
+            Some(Action::Create(_)) | None => true,
+            // A change may delete. Its proposer has refused it if the database would grow.
+            Some(Action::Change(_)) => false,
             Some(
                 Action::Remove(_) | Action::Sweep(_) | Action::TokenHash(_) | Action::Token(_),
             ) => false,
@@ -89,8 +93,10 @@ fn only_deletes(operation: &RequestOp) -> bool {
 /// The space that a state uses, with everything that it has applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Usage {
-    /// The bytes of the pages that hold data.
+    /// The bytes of the pages that hold keys, and the cluster's own tables.
     pub bytes: u64,
+    /// The bytes of SQL in the state. The figures about the disk are zero.
+    pub sql: SqlSpace,
     /// The bytes of all pages, free ones included.
     pub file_bytes: u64,
     /// The value of [`Feed::written`](super::Feed::written) at that moment.
@@ -99,26 +105,45 @@ pub struct Usage {
     pub alarms: Vec<AlarmMember>,
 }
 
+impl Usage {
+    fn read(connection: &Connection) -> Result<Self, StateError> {
+        let (stored, file_bytes) = (
+            sql_space::bytes(connection)?,
+            free_pages::bytes_in_all(connection)?,
+        );
+        Ok(Self {
+            bytes: free_pages::bytes_in_trees(connection)?.saturating_sub(stored),
+            sql: SqlSpace {
+                stored,
+                live: databases(connection)?
+                    .iter()
+                    .map(|it| stored_bytes(it.pages))
+                    .sum(),
+                reusable: file_bytes - free_pages::bytes_in_use(connection)?,
+                ..SqlSpace::default()
+            },
+            file_bytes,
+            written: 0,
+            alarms: alarms(connection)?,
+        })
+    }
+}
+
 impl State {
     /// Measures the space in use, without a commit. A snapshot that is being received does not
-    /// count, and neither do the SQL databases.
+    /// count for the keys.
     ///
     /// # Errors
     /// When the database cannot be read.
     pub fn usage(&mut self) -> Result<Usage, StateError> {
         self.check_not_lost()?;
         let staged = self.staging.as_ref().map_or(0, |staging| staging.bytes);
-        let read = || {
-            let others = staged + quorate_sql::store::stored_bytes(&self.connection)?;
-            Ok(Usage {
-                bytes: free_pages::bytes_in_use(&self.connection)?.saturating_sub(others),
-                file_bytes: free_pages::bytes_in_all(&self.connection)?,
-                written: self.feed().written(),
-                alarms: alarms(&self.connection)?,
-            })
-        };
+        let usage = Usage::read(&self.connection).map(|usage| Usage {
+            bytes: usage.bytes.saturating_sub(staged),
+            written: self.feed().written(),
+            ..usage
+        });
         // SQLite may roll a transaction back when a read fails.
-        let usage = read();
         if let (Err(_), Some(held)) = (&usage, self.held) {
             self.lose(held);
         }
@@ -127,6 +152,14 @@ impl State {
 }
 
 impl Reader {
+    /// The space in use at the last commit. A snapshot that is being received counts for the keys.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn usage(&self) -> Result<Usage, StateError> {
+        self.at_one_state(Usage::read)
+    }
+
     /// An upper bound of the disk space that a command needs if it [adds no data](adds_data),
     /// in bytes.
     ///
@@ -140,6 +173,10 @@ impl Reader {
             }
             Some(Body::LeaseRevoke(request)) => bytes_of_lease(connection, request.id),
             Some(Body::Txn(txn)) => bytes_of_operations(connection, txn),
+            Some(Body::Sql(SqlCommand {
+                action: Some(Action::Change(part)),
+                ..
+            })) => Ok(4 * stored_bytes(part.patches.len() as u32)),
             // A compaction changes one number, and the sweep deletes in small steps.
             _ => Ok(0),
         }

@@ -14,22 +14,24 @@ use crate::proto::store::SqlDatabase;
 pub struct SqlView {
     readers: Weak<Readers>,
     database: SqlDatabase,
-    _pin: Pin,
+    pin: Pin,
 }
 
 impl SqlView {
-    /// Opens the database `name` as `readers` see it now. `None` if there is none.
+    /// Opens the database `name` as it is applied now, committed or not. `None` if there is none.
     ///
     /// # Errors
     /// When the state cannot be read.
     pub fn open(readers: &Arc<Readers>, name: &str) -> Result<Option<Self>, StateError> {
-        let pin = readers.databases.sql_pins.pin();
-        let database = readers
-            .with(|reader| store::database(reader.connection(), name).map_err(StateError::from))?;
-        Ok(database.map(|database| Self {
+        let mvcc = readers.databases.sql();
+        let opened = readers.with(|reader| {
+            mvcc.open(reader.connection(), name)
+                .map_err(StateError::from)
+        })?;
+        Ok(opened.map(|(database, pin)| Self {
             readers: Arc::downgrade(readers),
             database,
-            _pin: pin,
+            pin,
         }))
     }
 
@@ -47,9 +49,22 @@ impl Pages for SqlView {
 
     fn page(&self, number: u32) -> Result<Bytes, SqlError> {
         let gone = || SqlError::unavailable("the node has replaced its state meanwhile");
-        let page = self.readers.upgrade().ok_or_else(gone)?.with(|reader| {
-            store::page(reader.connection(), &self.database, number).map_err(StateError::from)
-        });
+        let readers = self.readers.upgrade().ok_or_else(gone)?;
+        let page = match readers
+            .databases
+            .sql()
+            .uncommitted_page(&self.database, number)
+        {
+            None => readers.with(|reader| {
+                store::page(reader.connection(), &self.database, number).map_err(StateError::from)
+            }),
+            found => Ok(found),
+        };
+        if self.pin.has_expired() {
+            return Err(SqlError::unavailable(
+                "the snapshot is too old: the node has deleted its pages",
+            ));
+        }
         page.map_err(SqlError::unavailable)?.ok_or_else(gone)
     }
 }

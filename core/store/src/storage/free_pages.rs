@@ -13,7 +13,9 @@ use super::connection::DatabaseConnection;
 use super::database_error::DatabaseError;
 
 /// Pages that one step moves.
-const STEP_PAGES: u32 = 1024;
+const STEP_PAGES: u64 = 1024;
+/// The entries of the freelist that one step may read. SQLite searches that list for each page.
+const STEP_SEARCHES: u64 = 32 << 20;
 /// Disk space that a copy needs besides that for the content.
 const MARGIN_BYTES: u64 = 4 << 20;
 
@@ -37,9 +39,9 @@ pub(super) struct Pages {
 impl Pages {
     pub(super) fn read(connection: &Connection) -> rusqlite::Result<Self> {
         Ok(Self {
-            bytes_each: number(connection, "page_size")?,
-            all: number(connection, "page_count")?,
-            free: number(connection, "freelist_count")?,
+            bytes_each: number(connection, "PRAGMA page_size")?,
+            all: number(connection, "PRAGMA page_count")?,
+            free: number(connection, "PRAGMA freelist_count")?,
         })
     }
 
@@ -58,6 +60,24 @@ pub fn bytes_in_use(connection: &Connection) -> rusqlite::Result<u64> {
     Ok(pages.all.saturating_sub(pages.free) * pages.bytes_each)
 }
 
+/// The bytes of the pages that the tables of a database with checksums take. Unlike
+/// [`bytes_in_use`], this leaves out the pages that SQLite needs only because the file is long.
+///
+/// # Errors
+/// When SQLite cannot read.
+pub fn bytes_in_trees(connection: &Connection) -> rusqlite::Result<u64> {
+    let Pages {
+        bytes_each,
+        all,
+        free,
+    } = Pages::read(connection)?;
+    // Sections 1.4 and 1.8 of SQLite's file format. Every file has the first pointer map.
+    let lock_byte_page = u64::from(all * bytes_each > 1 << 30);
+    let usable = bytes_each - u64::from(super::page_checksums::RESERVED_BYTES);
+    let pointer_maps = all.saturating_sub(2) / (usable / 5 + 1);
+    Ok(all.saturating_sub(free + pointer_maps + lock_byte_page) * bytes_each)
+}
+
 /// The bytes of all pages: the size of the file after the next checkpoint.
 ///
 /// # Errors
@@ -73,32 +93,47 @@ pub fn bytes_in_all(connection: &Connection) -> rusqlite::Result<u64> {
 /// database may not be written any more.
 pub fn give_back(connection: &DatabaseConnection) -> Result<Shrink, DatabaseError> {
     connection.check_writable()?;
-    let shrunk = Pages::read(connection).and_then(|pages| {
-        if pages.free == 0 {
-            return Ok(Shrink::Done);
-        }
-        move_pages(connection)?;
-        // With a reader in the way this cuts nothing, and the next checkpoint does.
-        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(Shrink::More))
-    });
-    shrunk.map_err(|error| {
-        if error.sqlite_error_code() != Some(ErrorCode::DiskFull) {
-            connection.forbid_writes(&error);
-        }
-        connection.error(error)
-    })
+    let free = Pages::read(connection)
+        .map_err(|error| failure(connection, error))?
+        .free;
+    if free == 0 {
+        return Ok(Shrink::Done);
+    }
+    let count = (STEP_SEARCHES / free).clamp(STEP_PAGES / 32, STEP_PAGES);
+    move_pages(connection, count).map_err(|error| failure(connection, error))?;
+    cut_files(connection).map(|()| Shrink::More)
 }
 
-fn move_pages(connection: &Connection) -> rusqlite::Result<()> {
-    let mut statement = connection.prepare(&format!("PRAGMA incremental_vacuum({STEP_PAGES})"))?;
+/// Runs a checkpoint that cuts the database's file and its write-ahead log. With a reader in the
+/// way it cuts nothing, and the next checkpoint does.
+///
+/// # Errors
+/// As [`give_back`].
+pub fn cut_files(connection: &DatabaseConnection) -> Result<(), DatabaseError> {
+    connection.check_writable()?;
+    let cut = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+    cut.map_err(|error| failure(connection, error))
+}
+
+fn failure(connection: &DatabaseConnection, error: rusqlite::Error) -> DatabaseError {
+    if error.sqlite_error_code() != Some(ErrorCode::DiskFull) {
+        connection.forbid_writes(&error);
+    }
+    connection.error(error)
+}
+
+fn move_pages(connection: &Connection, count: u64) -> rusqlite::Result<()> {
+    let mut statement = connection.prepare(&format!("PRAGMA incremental_vacuum({count})"))?;
     let mut moved = statement.query([])?;
     // Each row stands for one page, which is moved when the row is asked for.
     while moved.next()?.is_some() {}
     Ok(())
 }
 
-fn number(connection: &Connection, pragma: &str) -> rusqlite::Result<u64> {
-    connection.pragma_query_value(None, pragma, |row| row.get(0))
+pub(crate) fn number(connection: &Connection, pragma: &str) -> rusqlite::Result<u64> {
+    connection
+        .prepare_cached(pragma)?
+        .query_row([], |row| row.get(0))
 }
 
 #[cfg(test)]

@@ -65,8 +65,7 @@ use crate::runtime::Disk;
 pub struct Databases {
     dir: PathBuf,
     vfs: Option<String>,
-    /// The readers of old pages of the SQL databases.
-    pub(crate) sql_pins: quorate_sql::Pins,
+    sql: Arc<quorate_sql::Mvcc>,
     damaged_pages: DamagedPages,
     uses: Arc<Mutex<BTreeMap<&'static str, FileUse>>>,
     commit_times: Arc<Mutex<BTreeMap<&'static str, Arc<Histogram>>>>,
@@ -123,7 +122,7 @@ impl Databases {
         Self {
             dir: dir.into(),
             vfs,
-            sql_pins: quorate_sql::Pins::default(),
+            sql: Arc::default(),
             damaged_pages: DamagedPages::Refuse,
             uses: Arc::default(),
             commit_times: Arc::default(),
@@ -191,6 +190,12 @@ impl Databases {
         let connection = self.writer(layout, Synchronous::Full, OpenMode::MustExist)?;
         let pages = Pages::read(&connection).map_err(|error| connection.error(error))?;
         Ok(pages.bytes_to_copy())
+    }
+
+    /// What the writer of the SQL databases and their readers share.
+    #[must_use]
+    pub fn sql(&self) -> &quorate_sql::Mvcc {
+        &self.sql
     }
 
     /// The directory of the files.

@@ -796,6 +796,7 @@ fn proposals(log_id: LogId) -> Vec<(&'static str, Vec<u8>)> {
         dropped_batch: false,
         cert_file_expires_ms: 0,
         clock_floor_ms: 0,
+        sql: None,
         keys: None,
     };
     vec![

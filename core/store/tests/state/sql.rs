@@ -16,7 +16,8 @@ use quorate_sql::hrana::{Statement, Value};
 use quorate_sql::{Limits, Mode, Session, patch};
 use quorate_store::etcd_file::{Export, Import, Sealing};
 use quorate_store::state::reader_pool::Readers;
-use quorate_store::state::{Response, SqlView, SystemResponse, command};
+use quorate_store::state::{LAYOUT, Response, SqlView, SystemResponse, command};
+use quorate_store::storage::sqlite::{OpenMode, Synchronous};
 
 use super::driver::{Driver, log_id, put};
 
@@ -140,12 +141,14 @@ fn a_snapshot_has_the_databases_of_its_entry() {
     for value in ["new", "newer", "newest"] {
         run(&mut sender, &format!("UPDATE t SET x = '{value}'"));
     }
+    sweep(&mut sender);
     assert_ne!(sender.state.snapshots().digest().unwrap().hash, digest.hash);
     while let Some(message) = snapshot.next_message().unwrap() {
         receiver.state.stage(&message).unwrap();
     }
     receiver.state.install().unwrap();
     assert_eq!(receiver.state.snapshots().digest().unwrap(), digest);
+    assert!(receiver.state.usage().unwrap().bytes < 200_000);
     assert_eq!(run(&mut receiver, "SELECT x FROM t"), text("old"));
 }
 
@@ -169,7 +172,39 @@ fn a_backup_has_the_databases_and_they_fit_a_new_log() {
     assert_eq!(run(&mut restored, "PRAGMA integrity_check"), text("ok"));
 }
 
+fn sweep(driver: &mut Driver) {
+    let mut sweep = quorate_sql::Sweep::default();
+    while driver.state.sweep_sql(&mut sweep).unwrap() {}
+}
+
 #[test]
 fn the_quota_does_not_count_the_databases() {
-    assert!(sender().state.usage().unwrap().bytes < 200_000);
+    let (keys, mut driver) = (Driver::new().state.usage().unwrap().bytes, sender());
+    for sql in [
+        "CREATE TABLE u AS WITH RECURSIVE s(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM s WHERE n < 1500) SELECT n, zeroblob(3000) FROM s",
+        "UPDATE u SET n = n + 1 WHERE rowid % 8 < 5",
+        "DELETE FROM u WHERE rowid % 3 = 0",
+    ] {
+        run(&mut driver, sql);
+        assert_eq!(driver.state.usage().unwrap().bytes, keys, "{sql}");
+        sweep(&mut driver);
+        driver.state.give_back().unwrap();
+        assert_eq!(driver.reader.usage().unwrap().bytes, keys, "{sql}");
+    }
+
+    // An older program keeps no count, and lists old pages in its place.
+    let older = driver
+        .place()
+        .writer(&LAYOUT, Synchronous::Normal, OpenMode::MustExist);
+    older
+        .unwrap()
+        .execute_batch("UPDATE sql_garbage SET until = 5")
+        .unwrap();
+    let mut driver = driver.reopen();
+    assert_eq!(driver.state.usage().unwrap().bytes, keys);
+
+    apply(&mut driver, Action::Remove(SqlNothing {}));
+    sweep(&mut driver);
+    let usage = driver.state.usage().unwrap();
+    assert_eq!((usage.bytes, usage.sql.stored), (keys, 0));
 }

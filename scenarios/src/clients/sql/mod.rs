@@ -13,6 +13,7 @@
 //! | `stream` | libSQL's protocol, as a client speaks it |
 //! | `client` | a client, which runs transactions and asks for unknown outcomes |
 //! | `operator` | creates and drops other databases meanwhile |
+//! | `hostile` | tries to fill the disks meanwhile |
 //! | `record` | the [`Record`] of all calls |
 //! | `judge` | the verdict: errors, isolation, and the order of commits |
 //! | `outages` | the faults that explain an error |
@@ -20,6 +21,7 @@
 //! | `shadow` | the same statements on one plain SQLite |
 
 mod client;
+mod hostile;
 mod interpreter;
 mod judge;
 mod operator;
@@ -55,10 +57,18 @@ const HOST: HostId = HostId::new(199);
 
 /// The limit that the nodes of this seed's run have, if it is lowered. Most transactions then go in
 /// parts, although they are small.
-pub(crate) fn limit(seed: Seed) -> Option<(&'static str, usize)> {
+fn limit(seed: Seed) -> Option<(&'static str, usize)> {
     let mut random = Random::new(seed.labelled("sql-parts").number());
     let pages = *random.among(&[None, None, Some(3), Some(6)])?;
     Some(("limit/sql.part-pages", pages?))
+}
+
+/// The limits about SQL that the nodes of this run have.
+pub(crate) fn limits(setup: &Setup<'_>) -> Vec<(&'static str, usize)> {
+    match setup.scenario.sql.hostile {
+        true => hostile::LIMITS.to_vec(),
+        false => Vec::from_iter(limit(setup.seed)),
+    }
 }
 
 /// The running clients.
@@ -78,16 +88,19 @@ impl Clients {
         let settings = setup.options.sql.then(|| scenario.sql.clone())?;
         let mut random = Random::new(seed.labelled("sql-clients").number());
         // A transaction of more than 128 pages costs as much CPU time as a hundred others.
-        let has_large = limit(seed).is_none() && random.below(4) == 0;
+        let has_large = limits(setup).is_empty() && random.below(4) == 0;
         let recorder = Arc::new(Recorder::new(settings.operations, has_large, heal));
         let scripts = [2, 5][random.below(2) as usize];
         let shrinks = random.below(2) == 0;
         let token = cluster
             .probe_sql()
             .and_then(|()| cluster.create_database("main", shrinks, transaction::SCHEMA));
+        let hostile = settings
+            .hostile
+            .then(|| cluster.create_database("hostile", false, hostile::SCHEMA));
         let ended = Pending::awaited();
-        let token = match token {
-            Ok(token) => token,
+        let (token, hostile) = match token.and_then(|token| Ok((token, hostile.transpose()?))) {
+            Ok(tokens) => tokens,
             Err(reason) => {
                 recorder.state().record.unprepared = Some(reason);
                 ended.give(());
@@ -131,6 +144,15 @@ impl Clients {
                 let reader = client(&vec![port.clone()], 0);
                 works.push(runtime::spawn(reader.read(settings.workloads[0])));
             }
+            works.extend(hostile.map(|token| {
+                let random = Random::new(seed.labelled("sql-hostile").number());
+                runtime::spawn(hostile::attack(
+                    ports.clone(),
+                    token,
+                    random,
+                    shared.heal.clone(),
+                ))
+            }));
             join_all(works).await;
             if !time.idle.is_zero() {
                 // The last transfer of leadership would excuse the waits.

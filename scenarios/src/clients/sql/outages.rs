@@ -22,6 +22,13 @@ impl Record {
             since(from, &[Cause::Node, Cause::Leader])
                 || call.is_stale && since(from, &[Cause::OwnDisk])
         };
+        // A change waits for room on every member, and the writers behind it wait too.
+        if [NO_RESPONSE, PARTLY_COMMITTED].contains(&code)
+            && call.takes_turn
+            && self.is_excused(call, "SQLITE_FULL")
+        {
+            return true;
+        }
         match code {
             NOT_SENT => since(began, &[Cause::Node]),
             NO_RESPONSE => {
@@ -35,6 +42,16 @@ impl Record {
                 on_path(call.stream_used.unwrap_or(began))
                     || call.is_stale && call.nodes.len() > 1
                     || ended - began > IDLE && since(began, &[Cause::Point, Cause::Distance])
+            }
+            // The disk of any member limits SQL, and the leader remembers that of a silent one.
+            "SQLITE_FULL" => {
+                let silence = if self.excuses.cover(&[Cause::Fault], None, (began, ended)) {
+                    60 * SECOND
+                } else {
+                    0
+                };
+                self.excuses
+                    .cover(&[Cause::Disk], None, (began.saturating_sub(silence), ended))
             }
             "TOO_MANY_REQUESTS" => on_path(began),
             _ => false,
