@@ -13,6 +13,9 @@ pub struct SqlError {
     pub message: String,
     /// A word for programs: one of SQLite's, or one of those in `core/docs/sql.md`.
     pub code: &'static str,
+    /// The kind of a constraint, as SQLite names it. Clients of libSQL expect the primary `code`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extended_code: Option<&'static str>,
     /// Whether the session must be dropped. Its page cache may hold what was never committed.
     #[serde(skip)]
     pub is_fatal: bool,
@@ -24,6 +27,7 @@ impl SqlError {
         Self {
             message: message.to_string(),
             code,
+            extended_code: None,
             is_fatal: false,
         }
     }
@@ -61,19 +65,34 @@ impl From<rusqlite::Error> for SqlError {
             }
             other => (ffi::SQLITE_ERROR, other.to_string()),
         };
+        macro_rules! name {
+            ($code:expr; $($known:ident)*) => {
+                match $code {
+                    $(ffi::$known => Some(stringify!($known)),)*
+                    _ => None,
+                }
+            };
+        }
+        let extended_code = name!(code;
+            SQLITE_CONSTRAINT_CHECK SQLITE_CONSTRAINT_DATATYPE SQLITE_CONSTRAINT_FOREIGNKEY
+            SQLITE_CONSTRAINT_NOTNULL SQLITE_CONSTRAINT_PRIMARYKEY SQLITE_CONSTRAINT_ROWID
+            SQLITE_CONSTRAINT_TRIGGER SQLITE_CONSTRAINT_UNIQUE SQLITE_CONSTRAINT_VTAB);
+        let primary = name!(code & 0xff;
+            SQLITE_ABORT SQLITE_AUTH SQLITE_BUSY SQLITE_CONSTRAINT SQLITE_CORRUPT SQLITE_FULL
+            SQLITE_LOCKED SQLITE_MISMATCH SQLITE_RANGE SQLITE_READONLY SQLITE_SCHEMA SQLITE_TOOBIG);
         let code = match code & 0xff {
-            ffi::SQLITE_AUTH => "SQLITE_AUTH",
-            ffi::SQLITE_CONSTRAINT => "SQLITE_CONSTRAINT",
-            ffi::SQLITE_CORRUPT | ffi::SQLITE_NOTADB => "SQLITE_CORRUPT",
-            ffi::SQLITE_MISMATCH => "SQLITE_MISMATCH",
-            ffi::SQLITE_TOOBIG => "SQLITE_TOOBIG",
+            ffi::SQLITE_NOTADB => "SQLITE_CORRUPT",
+            ffi::SQLITE_NOMEM => return Self::fatal("SQLITE_NOMEM", message),
             // SQLite may have rolled the transaction back, or have committed it in its last steps.
             ffi::SQLITE_INTERRUPT => {
                 let why = "the statement takes too many steps: see --sql-max-steps";
                 return Self::fatal("SQLITE_INTERRUPT", why);
             }
-            _ => "SQLITE_ERROR",
+            _ => primary.unwrap_or("SQLITE_ERROR"),
         };
-        Self::new(code, message)
+        Self {
+            extended_code,
+            ..Self::new(code, message)
+        }
     }
 }

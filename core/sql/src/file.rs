@@ -13,6 +13,8 @@ use crate::hrana::{Statement, Value};
 use crate::limits::Limits;
 use crate::pages::{PAGE_BYTES, Pages, offset, zeros};
 use crate::patch::{self, PART_PAGES};
+use crate::program::VALUE_BYTES;
+use crate::script::quoted;
 use crate::session::{Mode, Session};
 
 /// The first bytes of a file of SQLite with pages of [`PAGE_BYTES`].
@@ -139,6 +141,7 @@ impl Pages for Import {
 /// Checks the pages in a session like those that will use them.
 fn check(pages: Arc<dyn Pages>, mut limits: Limits) -> Result<(), SqlError> {
     limits.steps = u64::MAX;
+    Session::check_schema(Arc::clone(&pages), None)?;
     let mut session = Session::open(Arc::clone(&pages), limits)?;
     session.begin(pages, Mode::Read);
     let mut texts = |sql: &str| -> Result<Vec<String>, SqlError> {
@@ -155,14 +158,32 @@ fn check(pages: Arc<dyn Pages>, mut limits: Limits) -> Result<(), SqlError> {
         Ok(texts.collect())
     };
     // rusqlite panics at a column name that is not UTF-8.
-    let schema = texts("SELECT name, sql FROM sqlite_schema")?;
-    let is_damaged = |text: &String| text.contains(char::REPLACEMENT_CHARACTER);
-    if schema.iter().any(is_damaged) || texts("PRAGMA encoding")? != ["UTF-8"] {
+    let is_utf8 = match texts("SELECT name, sql FROM sqlite_schema") {
+        Err(error) if error.code == "VALUE_UNSUPPORTED" => false,
+        schema => schema.map(|_| true)?,
+    };
+    if !is_utf8 || texts("PRAGMA encoding")? != ["UTF-8"] {
         return Err(unusable("its schema is not in UTF-8"));
     }
-    let virtual_tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage = 0";
-    if let Some(name) = texts(virtual_tables)?.first() {
-        return Err(unusable(format!("{name} is a virtual table")));
+    let tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage";
+    for name in texts(&format!("{tables} = 0"))? {
+        let connected = texts(&format!("SELECT 1 FROM {} LIMIT 0", quoted(&name)));
+        connected.map_err(|error| unusable(format!("{name} is a virtual table: {error}")))?;
+    }
+    for name in texts(&format!("{tables} > 0"))? {
+        let (table, literal) = (quoted(&name), name.replace('\'', "''"));
+        let columns = texts(&format!("SELECT name FROM pragma_table_info('{literal}')"))?;
+        let is_long = |column: &String| format!("octet_length({}) > {VALUE_BYTES}", quoted(column));
+        let tests = Vec::from_iter(columns.iter().map(is_long)).join(", ");
+        if !texts(&format!(
+            "SELECT '' FROM {table} WHERE 1 IN ({tests}) LIMIT 1"
+        ))?
+        .is_empty()
+        {
+            return Err(unusable(format!(
+                "{name} has a value of more than {VALUE_BYTES} bytes"
+            )));
+        }
     }
     let findings = texts("PRAGMA integrity_check(1)")?;
     if findings != ["ok"] {

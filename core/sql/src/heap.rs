@@ -6,6 +6,9 @@
 //!
 //! SQLite allocates at each level when it expands a chain of views, and asks the authorizer at each
 //! level of a compound query. So these two places end a recursion before the stack overflows.
+//!
+//! The accounts are right only while connections share no page cache, as they would with the build
+//! option `ENABLE_MEMORY_MANAGEMENT`. The overlay and the results have bounds of their own.
 
 #![expect(unsafe_code, reason = "SQLite's allocator is a table of C functions")]
 
@@ -15,6 +18,8 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use rusqlite::ffi;
+
+use crate::interrupt;
 
 /// The most bytes that a session has while a statement runs.
 const HEAP_BYTES: i64 = 64 << 20;
@@ -56,8 +61,11 @@ thread_local! {
 /// Turns the bounds on for the process. Without this call a session's heap has no bound.
 ///
 /// # Panics
-/// When the process has used SQLite before. No other thread may use SQLite during the call.
-pub fn bound_sessions() {
+/// When the process has used SQLite before.
+///
+/// # Safety
+/// No other thread may use SQLite during the call.
+pub unsafe fn bound_sessions() {
     // SAFETY: all fields may be null, and both options take a pointer to this type. SQLite copies
     // the table. It refuses both options once it has allocated, so no older block exists.
     let code = unsafe {
@@ -147,8 +155,11 @@ unsafe fn replace(
         false => i64::from(unsafe { (wrapped().size)(block) }),
     };
     let others = account.bytes - size(old);
-    let is_refused =
-        wanted > 0 && (others + i64::from(wanted) > HEAP_BYTES || account.is_too_deep());
+    let is_refused = wanted > 0
+        && (others + i64::from(wanted) > HEAP_BYTES
+            || account.is_too_deep()
+            || interrupt::is_set());
+    interrupt::note_allocation(wanted);
     let new = if is_refused {
         ptr::null_mut()
     } else {

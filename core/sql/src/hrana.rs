@@ -28,25 +28,27 @@ pub enum Value {
 }
 
 impl Value {
-    /// Text that is not UTF-8 gets replacement characters. JSON has no infinite numbers, so they
-    /// become the text that SQLite prints for them.
-    pub(crate) fn of(stored: ValueRef<'_>) -> Self {
-        match stored {
+    /// Refuses a value that JSON cannot carry exactly.
+    pub(crate) fn of(stored: ValueRef<'_>) -> Result<Self, SqlError> {
+        let refused =
+            |what| SqlError::new("VALUE_UNSUPPORTED", format!("JSON cannot carry {what}"));
+        Ok(match stored {
             ValueRef::Null => Self::Null,
             ValueRef::Integer(number) => Self::Integer {
                 value: number.to_string(),
             },
-            ValueRef::Real(value) if value.is_infinite() => Self::Text {
-                value: if value > 0.0 { "Inf" } else { "-Inf" }.to_owned(),
-            },
+            ValueRef::Real(value) if value.is_infinite() => {
+                return Err(refused("an infinite number: CAST it AS TEXT"));
+            }
             ValueRef::Real(value) => Self::Float { value },
             ValueRef::Text(text) => Self::Text {
-                value: String::from_utf8_lossy(text).into_owned(),
+                value: String::from_utf8(text.to_vec())
+                    .map_err(|_| refused("text that is not UTF-8: CAST it AS BLOB"))?,
             },
             ValueRef::Blob(bytes) => Self::Blob {
                 base64: STANDARD_NO_PAD.encode(bytes),
             },
-        }
+        })
     }
 
     pub(crate) fn stored(&self) -> Result<Stored, SqlError> {

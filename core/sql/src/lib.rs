@@ -21,20 +21,27 @@
 //! | `connection` | keeps a statement between two of its rows |
 //! | `portable` | the state of a connection that travels with its client |
 //! | `heap` | bounds the memory of a session |
+//! | `interrupt`, `program`, `full_text` | end a statement wherever it is |
+//! | `functions`, `scalar` | replace the functions of SQLite that no interrupt would end |
+//! | `alter` | libSQL's `ALTER COLUMN` |
 //! | `script` | splits SQL into statements, and says what each needs |
 //! | `risk` | whether a request may commit |
 //! | `hrana` | the messages of libSQL's protocol |
 //! | `error` | errors for clients |
 
+mod alter;
 mod authorizer;
 mod buffer;
 mod connection;
 mod dump;
 mod error;
 pub mod file;
+mod full_text;
+mod functions;
 mod heap;
 pub mod hrana;
 mod integrity;
+mod interrupt;
 mod limits;
 mod mvcc;
 mod overlay;
@@ -42,7 +49,9 @@ mod pages;
 pub mod patch;
 mod pins;
 mod portable;
+mod program;
 mod risk;
+mod scalar;
 mod scratch;
 pub mod script;
 mod session;
@@ -55,6 +64,7 @@ pub use dump::{Dump, Scope, load};
 pub use error::SqlError;
 pub use heap::{THREAD_STACK_BYTES, bound_sessions};
 pub use integrity::first_flaw;
+pub use interrupt::Interrupter;
 pub use limits::Limits;
 pub use mvcc::Mvcc;
 pub use pages::{Layer, PAGE_BYTES, Pages, Stack};
@@ -62,5 +72,5 @@ pub use pins::Pin;
 pub use portable::Portable;
 pub use risk::Risk;
 pub use scratch::{SCRATCH_FILE, Scratch, Share};
-pub use session::{Interrupter, Mode, Session};
+pub use session::{Mode, Session};
 pub use sweep::Sweep;

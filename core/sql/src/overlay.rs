@@ -17,7 +17,7 @@ use crate::scratch::{Share, no_room};
 
 /// Where the first page has the counter that each commit raises. SQLite keeps its page cache
 /// between transactions while the counter stays the same.
-const CHANGE_COUNTER: std::ops::Range<usize> = 24..28;
+const CHANGE_COUNTER: u64 = 24;
 
 /// The most pages that the files of a session have in memory.
 const MEMORY_PAGES: usize = 512;
@@ -101,14 +101,14 @@ impl Overlay {
         self.has_changed(CHANGE_COUNTER)
     }
 
-    /// Whether these four bytes of the header differ from those of the base.
-    fn has_changed(&self, field: std::ops::Range<usize>) -> Result<bool, SqlError> {
+    /// Whether the four bytes at `field` in the header differ from those of the base.
+    pub(crate) fn has_changed(&self, field: u64) -> Result<bool, SqlError> {
         let Some(base) = self.base.as_ref().filter(|_| self.database.has(1)) else {
             return Ok(false);
         };
         let mut new = [0; 4];
-        self.database.read(field.start as u64, &mut new)?;
-        Ok(base.count() == 0 || base.page(1)?[field] != new)
+        self.database.read(field, &mut new)?;
+        Ok(base.count() == 0 || base.page(1)?[field as usize..][..4] != new)
     }
 
     /// Lets go of the base, and returns what SQLite has committed on it.
@@ -124,9 +124,8 @@ impl Overlay {
         Ok(has_commit.then(|| database.into_layer()))
     }
 
-    /// Lets go of the base in the middle of a statement. Later reads fail.
-    pub(crate) fn abandon(&mut self) {
-        self.base = None;
+    pub(crate) fn base(&self) -> Option<Arc<dyn Pages>> {
+        self.base.clone()
     }
 
     pub(crate) fn open_scratch(&mut self) -> Handle {

@@ -6,7 +6,7 @@ use quorate_base::proto::store::{SqlChange, SqlDatabase, SqlPatch};
 use quorate_runtime::limit;
 
 use crate::error::SqlError;
-use crate::pages::{Layer, PAGE_BYTES, Pages, zeros};
+use crate::pages::{Layer, Pages, zeros};
 
 /// The most patches in one log entry. They hold about half a MiB at most, so that a write of a key
 /// never waits long behind them.

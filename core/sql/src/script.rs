@@ -56,6 +56,48 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// The tokens of `sql` without their quotes, and their places.
+pub(crate) fn names(sql: &str) -> impl Iterator<Item = (String, Range<usize>)> {
+    let mut tokens = tokens(sql)
+        .skip_while(|it| &sql[it.clone()] == ";")
+        .peekable();
+    std::iter::from_fn(move || {
+        let mut place = tokens.next()?;
+        let mut quotes = ["'", "\"", "`"].into_iter();
+        let Some(quote) = quotes.find(|it| sql[place.start..].starts_with(it)) else {
+            return Some((
+                sql[place.clone()].trim_matches(['[', ']']).to_owned(),
+                place,
+            ));
+        };
+        // A doubled quote has cut the name into two tokens.
+        while sql[place.end..].starts_with(quote) {
+            place.end = tokens.next()?.end;
+        }
+        let inner = &sql[place.start + 1..place.end];
+        let inner = inner.strip_suffix(quote).unwrap_or(inner);
+        Some((inner.replace(&quote.repeat(2), quote), place))
+    })
+}
+
+/// A name as a part of a statement.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// If the text is one pragma: its name in lower case, and the text without its argument.
+pub(crate) fn pragma(sql: &str) -> Option<(String, &str)> {
+    let mut words = names(sql);
+    words
+        .next()
+        .filter(|it| it.0.eq_ignore_ascii_case("PRAGMA") && places(sql).len() == 1)?;
+    let (name, place) = match (words.next()?, words.next()) {
+        (_, Some((dot, _))) if dot == "." => words.next()?,
+        (first, _) => first,
+    };
+    Some((name.to_ascii_lowercase(), &sql[..place.end]))
+}
+
 /// Whether a statement begins with these words.
 pub(crate) fn begins_with(sql: &str, words: &[&str]) -> bool {
     let mut tokens = tokens(sql).map(|place| &sql[place]);
@@ -69,8 +111,8 @@ pub(crate) fn begins_with(sql: &str, words: &[&str]) -> bool {
 
 /// Whether the text is one `VACUUM` of the database itself, without `INTO`.
 pub(crate) fn is_vacuum(sql: &str) -> bool {
-    let is_filler = |token: &str| token == ";" || token.eq_ignore_ascii_case("main");
-    begins_with(sql, &["VACUUM"]) && tokens(sql).skip(1).all(|place| is_filler(&sql[place]))
+    let mut words = names(sql).map(|it| it.0.to_ascii_lowercase());
+    words.next().is_some_and(|it| it == "vacuum") && words.all(|it| it == ";" || it == "main")
 }
 
 fn creates_trigger(sql: &str) -> bool {

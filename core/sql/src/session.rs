@@ -11,25 +11,26 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Batch, Connection, InterruptHandle, OpenFlags, OptionalExtension as _};
+use rusqlite::{Batch, Connection, OpenFlags, OptionalExtension as _};
 
+use crate::alter::AlterColumn;
 use crate::connection::PausableConnection;
 use crate::error::SqlError;
 use crate::heap::{self, Account};
 use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weight};
+use crate::interrupt::{self, Interrupt, Interrupter};
 use crate::limits::Limits;
 use crate::overlay::{Handle, Overlay};
-use crate::pages::{Layer, Pages};
+use crate::pages::{Layer, Pages, Stack};
 use crate::portable::{Carrier, Portable};
 use crate::scratch::Share;
 use crate::script::Intent;
 use crate::vfs::OverlayVfs;
-use crate::{authorizer, script};
+use crate::{authorizer, full_text, functions, program, script};
 
 /// SQLite reports its progress after this many steps.
 const STEPS_PER_REPORT: u16 = 1000;
@@ -37,20 +38,16 @@ const STEPS_PER_REPORT: u16 = 1000;
 /// The most bytes of SQLite's heap that a session keeps between statements: its schema, its
 /// savepoints and its page caches.
 const KEPT_BYTES: i64 = 6 << 20;
-/// The same after a statement that adds to the schema. It is lower, so that every other session can
-/// load that schema and still has room for its page cache.
+/// The same for the one writer of a database. FTS5 gathers a MiB for each table until the commit.
+const WRITER_BYTES: i64 = 32 << 20;
+/// The same for a new session. It is lower, so that every session has room beside the schema.
 const SCHEMA_BYTES: i64 = 4 << 20;
 
-/// The limits of SQLite that are lower than its defaults.
-const SQLITE_LIMITS: [(Limit, i32); 7] = [
-    (Limit::SQLITE_LIMIT_LENGTH, 1 << 20),
-    (Limit::SQLITE_LIMIT_SQL_LENGTH, 1 << 20),
-    (Limit::SQLITE_LIMIT_COLUMN, 500),
-    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 200),
-    (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 50),
-    (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 1000),
-    (Limit::SQLITE_LIMIT_ATTACHED, 0),
-];
+/// A step that loads the schema or the statistics counts as this many bytes of the schema.
+const STEP_BYTES: u64 = 4;
+
+/// The most arguments of a function. One of JSON reads its whole document for each of them.
+const ARGUMENTS: i32 = 250;
 
 /// Where the first page has the version of the schema.
 const SCHEMA_COOKIE: u64 = 40;
@@ -83,30 +80,14 @@ struct Hooks {
     is_touched: AtomicBool,
     /// Set when the session has state that cannot travel.
     is_marked: AtomicBool,
-    is_interrupted: AtomicBool,
-}
-
-/// Ends the statements of a session from another thread.
-pub struct Interrupter {
-    hooks: Arc<Hooks>,
-    handle: InterruptHandle,
-    overlay: Arc<Mutex<Overlay>>,
-}
-
-impl Interrupter {
-    /// Ends the running statement soon. The session has to be dropped afterwards.
-    pub fn interrupt(&self) {
-        // The flag also reaches a statement that has not begun yet.
-        self.hooks.is_interrupted.store(true, Ordering::Relaxed);
-        self.handle.interrupt();
-        // A slow function may still run for long, and the base keeps old pages on the disk.
-        self.overlay.lock().abandon();
-    }
+    /// Set when the transaction may have changed the statistics.
+    has_statistics: AtomicBool,
 }
 
 /// A connection of SQLite on an overlay.
 pub struct Session {
-    // Declared first, so that it is closed before its VFS is freed.
+    // Dropped in this order: the interrupt points to the connection, and that to the VFS.
+    interrupt: Interrupt,
     connection: PausableConnection,
     carrier: Carrier,
     /// The version of the schema that SQLite has loaded, as the first page has it.
@@ -141,10 +122,13 @@ impl Session {
         // SQLite reads the header here, and its own error would not say why that has failed.
         let opened = Connection::open_with_flags_and_vfs("main", flags, vfs.name());
         let failure = vfs.overlay().failure.clone();
+        let connection = opened.map_err(|error| failure.unwrap_or_else(|| error.into()))?;
+        #[expect(unsafe_code, reason = "the interrupt points to the connection")]
+        // SAFETY: the order of the fields.
+        let interrupt = unsafe { Interrupt::new(&connection) };
         let mut session = Self {
-            connection: opened
-                .map_err(|error| failure.unwrap_or_else(|| error.into()))?
-                .into(),
+            interrupt,
+            connection: connection.into(),
             carrier: Carrier::default(),
             cookie: Cell::default(),
             vfs,
@@ -152,28 +136,57 @@ impl Session {
             heap: Cell::default(),
         };
         session.configure(limits.steps)?;
-        session
-            .own(|own| own.execute_batch("PRAGMA synchronous = OFF; PRAGMA cache_size = -256"))?;
         session.carrier = session.own(Carrier::new)?;
+        session.own(full_text::guard)?;
+        // This loads the schema. It comes last, so that `weight` finds its steps.
+        session.own(|own| own.execute_batch("PRAGMA cache_size = -256"))?;
         session.end()?;
         Ok(session)
+    }
+
+    /// What it costs a new session to load the schema and the statistics of `pages`, in bytes.
+    fn weight(pages: Arc<dyn Pages>) -> Result<i64, SqlError> {
+        let steps = 2 * SCHEMA_BYTES as u64 / STEP_BYTES;
+        let new = Self::open(
+            pages,
+            Limits {
+                steps,
+                ..Limits::default()
+            },
+        )?;
+        let steps = new.hooks.steps.load(Ordering::Relaxed) * STEP_BYTES;
+        Ok(new.heap.get().bytes.max(steps.cast_signed()))
+    }
+
+    /// Refuses pages that new sessions could not load, unless the pages `before` them are worse.
+    pub(crate) fn check_schema(
+        pages: Arc<dyn Pages>,
+        before: Option<Arc<dyn Pages>>,
+    ) -> Result<(), SqlError> {
+        let weight = Self::weight(pages)?;
+        if weight > SCHEMA_BYTES && weight > before.map_or(Ok(0), Self::weight)? {
+            let why = "the schema or its statistics are too large";
+            return Err(SqlError::fatal("SQLITE_NOMEM", why));
+        }
+        Ok(())
     }
 
     fn configure(&mut self, steps: u64) -> rusqlite::Result<()> {
         let connection = &mut self.connection;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
-        for (limit, value) in SQLITE_LIMITS {
-            connection.set_limit(limit, value)?;
-        }
+        connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+        connection.set_limit(Limit::SQLITE_LIMIT_FUNCTION_ARG, ARGUMENTS)?;
+        functions::replace_all(connection)?;
         let hooks = Arc::clone(&self.hooks);
         connection.authorizer(Some(move |context: AuthContext<'_>| {
-            if !heap::has_stack() {
+            if !heap::has_stack() || interrupt::is_set() {
                 return Authorization::Deny;
             }
             // A trigger or a view is the client's, also inside a statement of our own.
-            if hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none() {
-                return Authorization::Allow;
+            let is_own = hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none();
+            let verdict = authorizer::judge(&context, is_own);
+            if is_own || verdict != Authorization::Allow {
+                return verdict;
             }
             hooks
                 .is_touched
@@ -181,18 +194,17 @@ impl Session {
             if authorizer::marks_session(&context) {
                 hooks.is_marked.store(true, Ordering::Relaxed);
             }
-            if authorizer::allows(&context) {
-                Authorization::Allow
-            } else {
-                Authorization::Deny
+            if authorizer::changes_statistics(&context) {
+                hooks.has_statistics.store(true, Ordering::Relaxed);
             }
+            verdict
         }))?;
         let hooks = Arc::clone(&self.hooks);
         let is_over = move || {
             let done = hooks
                 .steps
                 .fetch_add(STEPS_PER_REPORT.into(), Ordering::Relaxed);
-            done >= steps || hooks.is_interrupted.load(Ordering::Relaxed)
+            done >= steps || interrupt::is_set()
         };
         connection.progress_handler(STEPS_PER_REPORT.into(), Some(is_over))
     }
@@ -245,11 +257,7 @@ impl Session {
     /// A handle that ends this session's statements.
     #[must_use]
     pub fn interrupter(&self) -> Interrupter {
-        Interrupter {
-            hooks: Arc::clone(&self.hooks),
-            handle: self.connection.get_interrupt_handle(),
-            overlay: self.vfs.shared_overlay(),
-        }
+        self.interrupt.interrupter()
     }
 
     /// Gives the session the base of its next transaction.
@@ -275,9 +283,18 @@ impl Session {
     /// made changes too, as `INSERT OR FAIL` does.
     ///
     /// # Errors
-    /// When the base cannot be read, or temporary tables are too large.
+    /// When the base cannot be read, or the schema or temporary tables are too large.
     pub fn end(&mut self) -> Result<Option<Layer>, SqlError> {
-        self.vfs.overlay().end()
+        let mut overlay = self.vfs.overlay();
+        let is_new = self.hooks.has_statistics.swap(false, Ordering::Relaxed)
+            || overlay.has_changed(SCHEMA_COOKIE)?;
+        let (base, layer) = (overlay.base().filter(|_| is_new), overlay.end()?);
+        if let (Some(base), Some(layer)) = (base, &layer) {
+            let (below, layer) = (Arc::clone(&base), Arc::new(layer.clone()));
+            Self::check_schema(Arc::new(Stack { below, layer }), Some(base))
+                .map_err(SqlError::into_fatal)?;
+        }
+        Ok(layer)
     }
 
     /// Runs `sql` with the arguments of `statement`. `room` is the number of bytes that results may
@@ -300,7 +317,7 @@ impl Session {
     /// # Errors
     /// As [`Self::run`].
     pub fn resume(&mut self, room: &mut usize, floor: usize) -> Result<Rows, SqlError> {
-        self.checked(KEPT_BYTES, || {
+        self.checked(|| {
             self.connection
                 .with_paused(|_, paused| fetch(paused, true, room, floor))
         })
@@ -311,7 +328,7 @@ impl Session {
     /// # Errors
     /// As [`Self::run`].
     pub fn abandon(&mut self) -> Result<(), SqlError> {
-        self.checked(KEPT_BYTES, || {
+        self.checked(|| {
             self.connection.with_paused(|_, paused| *paused = None);
             Ok(())
         })
@@ -331,24 +348,81 @@ impl Session {
     ) -> Result<Rows, SqlError> {
         self.follow_schema()?;
         if script::is_vacuum(sql) {
-            return self.checked(KEPT_BYTES, || self.vacuum());
+            return self.checked(|| self.vacuum());
         }
-        let mut words = ["CREATE", "ALTER", "ANALYZE"].into_iter();
-        let kept = match words.any(|word| script::begins_with(sql, &[word])) {
-            true => SCHEMA_BYTES,
-            false => KEPT_BYTES,
-        };
-        self.checked(kept, || self.rows(sql, statement, room, floor))
+        if let Some(change) = AlterColumn::parse(sql) {
+            return self.checked(|| self.alter_column(&change));
+        }
+        if authorizer::takes_own_name(sql) {
+            return Err(SqlError::new("SQLITE_AUTH", "this name is reserved"));
+        }
+        let mut sql = sql;
+        if let Some((name, bare)) = script::pragma(sql) {
+            match name.as_str() {
+                // Its program does not always show that it writes.
+                "optimize" => self.check_writable()?,
+                "data_version" => self.hooks.is_marked.store(true, Ordering::Relaxed),
+                name if authorizer::ECHOED_PRAGMAS.contains(&name) => sql = bare,
+                _ => {}
+            }
+        }
+        self.checked(|| self.rows(sql, statement, room, floor))
     }
 
-    /// SQLite attaches a temporary database for this, which no client may do.
+    /// SQLite attaches a temporary database for this, which no client may do. A journal would be a
+    /// third copy of the database. Without one, a failure ends the session.
     fn vacuum(&self) -> Result<Rows, SqlError> {
+        if !self.is_autocommit() {
+            self.trusted(|own| own.execute_batch("VACUUM"))?;
+        }
         self.check_writable()?;
-        self.connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 1)?;
-        let vacuumed = self.trusted(|own| own.execute_batch("VACUUM"));
-        self.connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-        vacuumed?;
-        Ok(Rows::default())
+        let vacuumed = self.trusted(|own| {
+            undefended(own, || own.execute_batch("PRAGMA main.journal_mode = OFF"))?;
+            own.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 1)?;
+            let vacuumed = own.execute_batch("VACUUM");
+            own.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+            own.execute_batch("PRAGMA main.journal_mode = DELETE")
+                .and(vacuumed)
+        });
+        match vacuumed.map_err(SqlError::from) {
+            Err(error) if error.code != "SQLITE_READONLY" => Err(error.into_fatal()),
+            result => result.map(|()| Rows::default()),
+        }
+    }
+
+    /// The rows are changed with the client's rights, and only the schema with our own.
+    fn alter_column(&self, change: &AlterColumn<'_>) -> Result<Rows, SqlError> {
+        self.check_writable()?;
+        let store =
+            |table: &str, sql: &str| {
+                self.trusted(|own| undefended(own, || {
+            let version: i32 = own.pragma_query_value(None, "schema_version", |row| row.get(0))?;
+            own.execute_batch("PRAGMA writable_schema = ON")?;
+            let update = "UPDATE main.sqlite_schema SET sql = ? WHERE type = 'table' AND name = ?";
+            own.execute(update, [sql, table])?;
+            own.pragma_update(None, "schema_version", version.wrapping_add(1))?;
+            // Not `RESET`, after which a rollback would keep the new schema in memory.
+own.execute_batch("PRAGMA writable_schema = OFF")?;
+read_schema(own)
+        }))
+            };
+        let frame = |sql: &str, has_triggers| {
+            let done = self.trusted(|own| {
+                own.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, has_triggers)?;
+                own.execute_batch(sql)
+            });
+            done.map_err(|error| SqlError::from(error).into_fatal())
+        };
+        let undo = match self.is_autocommit() {
+            true => "ROLLBACK; PRAGMA writable_schema = OFF",
+            false => "ROLLBACK TO altered; RELEASE altered; PRAGMA writable_schema = OFF",
+        };
+        frame("SAVEPOINT altered", false)?;
+        match change.run(&self.connection, store) {
+            Ok(()) => frame("RELEASE altered", true).map(|()| Rows::default()),
+            Err(error) if error.is_fatal || frame(undo, true).is_err() => Err(error.into_fatal()),
+            Err(error) => Err(error),
+        }
     }
 
     fn check_writable(&self) -> Result<(), SqlError> {
@@ -405,6 +479,7 @@ impl Session {
             {
                 return Err(refusal);
             }
+            program::bound(connection, &statement, sql)?;
             let before = connection.total_changes();
             *paused = Some(statement);
             let fetched = fetch(paused, asked.want_rows != Some(false), room, floor);
@@ -428,7 +503,7 @@ impl Session {
     /// As [`Self::run`].
     pub fn describe(&mut self, sql: &str, room: &mut usize) -> Result<Description, SqlError> {
         self.follow_schema()?;
-        self.checked(KEPT_BYTES, || {
+        self.checked(|| {
             let statement = self.prepare(&self.connection, sql)?;
             take(room, sql.len() + 16 * statement.parameter_count())?;
             let parameter = |index| Parameter {
@@ -475,12 +550,18 @@ impl Session {
 
     /// Runs statements of our own. Every error is fatal.
     fn own<T>(&self, job: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SqlError> {
-        let result = self.checked(KEPT_BYTES, || Ok(self.trusted(job)?));
+        let result = self.checked(|| Ok(self.trusted(job)?));
         result.map_err(SqlError::into_fatal)
     }
 
-    /// Runs statements that the authorizer does not judge.
-    fn trusted<T>(&self, job: impl FnOnce(&Connection) -> T) -> T {
+    /// Runs statements with the session's own rights.
+    fn trusted<T>(
+        &self,
+        job: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        if !self.is_paused() {
+            program::reset(&self.connection)?;
+        }
         self.hooks.steps.store(0, Ordering::Relaxed);
         self.hooks.is_trusted.store(true, Ordering::Relaxed);
         let result = job(&self.connection);
@@ -496,6 +577,7 @@ impl Session {
         sql: &str,
     ) -> Result<rusqlite::Statement<'a>, SqlError> {
         self.hooks.steps.store(0, Ordering::Relaxed);
+        program::reset(connection)?;
         let mut statements = Batch::new(connection, sql);
         let Some(statement) = statements.next()? else {
             return Err(SqlError::new(
@@ -512,15 +594,12 @@ impl Session {
         Ok(statement)
     }
 
-    /// Runs a job of SQLite, after which the session may keep `kept` bytes. The failure of a file
-    /// or a lack of memory replaces the result.
-    fn checked<T>(
-        &self,
-        kept: i64,
-        job: impl FnOnce() -> Result<T, SqlError>,
-    ) -> Result<T, SqlError> {
+    /// Runs a job of SQLite. An interrupt, the failure of a file or a lack of memory replaces the
+    /// result.
+    fn checked<T>(&self, job: impl FnOnce() -> Result<T, SqlError>) -> Result<T, SqlError> {
         let was_open = !self.is_autocommit();
-        let result = heap::counted(&self.heap, job).map_err(|error| {
+        let result = self.interrupt.watch(|| heap::counted(&self.heap, job));
+        let result = result.map_err(|error| {
             // The client's next statements would commit one by one. Only a constraint rolls back at
             // the client's wish: by `OR ROLLBACK`, or by `RAISE(ROLLBACK)` in a trigger.
             match was_open && self.is_autocommit() && error.code != "SQLITE_CONSTRAINT" {
@@ -528,9 +607,14 @@ impl Session {
                 false => error,
             }
         });
+        if self.interrupt.is_set() {
+            return Err(interrupted());
+        }
         if let Some(failure) = self.vfs.overlay().failure.clone() {
             return Err(failure.into_fatal());
         }
+        let is_writing = !self.is_autocommit() && self.vfs.overlay().may_write();
+        let kept = if is_writing { WRITER_BYTES } else { KEPT_BYTES };
         let why = match self.heap.get() {
             heap if heap.is_exceeded => {
                 "the statement needs too much memory, or is nested too deeply"
@@ -543,6 +627,21 @@ impl Session {
         };
         Err(SqlError::fatal("SQLITE_NOMEM", why))
     }
+}
+
+fn interrupted() -> SqlError {
+    SqlError::fatal("SQLITE_INTERRUPT", "the statement was interrupted")
+}
+
+/// Runs statements that SQLite refuses because they could damage a database.
+fn undefended(
+    own: &Connection,
+    job: impl FnOnce() -> rusqlite::Result<()>,
+) -> rusqlite::Result<()> {
+    own.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
+    let result = job();
+    own.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    result
 }
 
 /// Steps the statement in `place`. It stays there only if it has paused.
@@ -563,7 +662,10 @@ fn fetch(
         }
         let mut values = Vec::with_capacity(row.as_ref().column_count());
         for column in 0..row.as_ref().column_count() {
-            let value = Value::of(row.get_ref(column)?);
+            // A statement with `RETURNING` has made its changes by now.
+            let is_fatal = !may_pause;
+            let value =
+                Value::of(row.get_ref(column)?).map_err(|error| SqlError { is_fatal, ..error })?;
             take(room, value.weight())?;
             values.push(value);
         }
@@ -616,6 +718,10 @@ fn bind(statement: &mut rusqlite::Statement<'_>, asked: &Statement) -> Result<()
     }
     values.resize(statement.parameter_count(), None);
     for named in asked.named_args.iter().flatten() {
+        // SQLite compares the name with those of all parameters.
+        if interrupt::is_set() {
+            return Err(interrupted());
+        }
         let mut names = ["", ":", "@", "$"]
             .map(|sign| format!("{sign}{}", named.name))
             .into_iter();

@@ -1,4 +1,4 @@
-//! An [`Overlay`] as a VFS of SQLite. It decides nothing, and it reaches no real file.
+//! An [`Overlay`] as a VFS of SQLite. No path that SQLite names reaches the disk.
 //!
 //! It serves one connection, so it needs no locks and has no journals of other connections. A
 //! scratch file ends when it is closed, so there is nothing to delete.
@@ -10,8 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_vfs::{OpenMode, Registration, Vfs, VfsError, VfsFile};
 
 use crate::error::SqlError;
-use crate::heap;
 use crate::overlay::{Handle, Overlay};
+use crate::{heap, interrupt};
 
 /// An overlay in SQLite's list of file systems. It has to outlive its connection.
 pub(crate) struct OverlayVfs {
@@ -40,11 +40,6 @@ impl OverlayVfs {
 
     pub(crate) fn name(&self) -> &str {
         self.registration.name()
-    }
-
-    /// The files, for another thread.
-    pub(crate) fn shared_overlay(&self) -> Arc<Mutex<Overlay>> {
-        Arc::clone(&self.overlay)
     }
 
     /// The files. The guard must be dropped before the next call of SQLite.
@@ -76,6 +71,9 @@ impl File {
         &self,
         operation: impl FnOnce(&mut Overlay) -> Result<T, SqlError>,
     ) -> Result<T, VfsError> {
+        if interrupt::is_set() {
+            return Err(VfsError::Io);
+        }
         let mut overlay = self.overlay.lock();
         heap::uncounted(|| operation(&mut overlay)).map_err(|error| {
             overlay.failure.get_or_insert(error);

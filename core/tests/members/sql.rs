@@ -302,7 +302,7 @@ fn batches_cursors_and_stored_texts_follow_the_protocol() {
     let (_world, [port], token) = shop::<1>(&[]);
     let step = |sql: &str, condition: Value| json!({"stmt": {"sql": sql}, "condition": condition});
     let batch = json!({"steps": [
-        step("SELECT n, 1e999 FROM counter", Value::Null),
+        step("SELECT n, CAST(1e999 AS TEXT) FROM counter", Value::Null),
         step("SELECT nothing_known", json!({"type": "ok", "step": 0})),
         step("DELETE FROM counter", json!({"type": "ok", "step": 1})),
         step("SELECT 3", json!({"type": "and", "conds": [

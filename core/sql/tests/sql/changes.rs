@@ -228,7 +228,11 @@ fn a_file_goes_out_and_comes_in_unless_it_is_damaged() {
     export(&*source.view(), &*disk, &path).unwrap_err();
     let plain = Connection::open(&path).unwrap();
     plain
-        .execute_batch("PRAGMA journal_mode = WAL; INSERT INTO t VALUES (1)")
+        .execute_batch(
+            "PRAGMA journal_mode = WAL; INSERT INTO t VALUES (1);
+            CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES ('green tea');
+            CREATE VIRTUAL TABLE r USING rtree(id, low, high); INSERT INTO r VALUES (7, 1, 2)",
+        )
         .unwrap();
     let refusal = || {
         Import::open(&*disk, &path, Limits::default())
@@ -248,16 +252,25 @@ fn a_file_goes_out_and_comes_in_unless_it_is_damaged() {
     }
     target.commit("INSERT INTO t VALUES (2)");
     assert_eq!(query(target.view(), COUNT), "202");
+    let found = query(target.view(), "SELECT x, id FROM f('tea'), r WHERE low < 2");
+    assert_eq!(found, "green tea 7");
 
     let plain = Connection::open(&path).unwrap();
     let schema = "PRAGMA writable_schema = ON; INSERT INTO sqlite_schema
-        VALUES ('table', 'v', 'v', 0, 'CREATE VIRTUAL TABLE v USING fts5(x)')";
+        VALUES ('table', 'v', 'v', 0, 'CREATE VIRTUAL TABLE v USING fts4(x)')";
     plain.execute_batch(schema).unwrap();
     drop(plain);
     assert!(refusal().contains("v is a virtual table"));
     let plain = Connection::open(&path).unwrap();
     let schema = "PRAGMA writable_schema = ON; DELETE FROM sqlite_schema WHERE name = 'v'";
     plain.execute_batch(schema).unwrap();
+    plain
+        .execute_batch("CREATE TABLE long AS SELECT zeroblob(9000000)")
+        .unwrap();
+    drop(plain);
+    assert!(refusal().contains("long has a value"));
+    let plain = Connection::open(&path).unwrap();
+    plain.execute_batch("DROP TABLE long").unwrap();
     drop(plain);
 
     let file = disk.open(&path, Open::Existing).unwrap();

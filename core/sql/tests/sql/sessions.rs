@@ -26,9 +26,8 @@ fn a_client_reaches_nothing_but_its_tables() {
         "SELECT load_extension('x')",
         "SELECT * FROM sqlite_dbpage",
         "PRAGMA writable_schema = ON",
-        "PRAGMA main.JOURNAL_MODE = WAL",
-        "PRAGMA locking_mode = EXCLUSIVE",
-        "PRAGMA page_size = 512",
+        "SELECT count(*) FROM pragma_optimize",
+        "CREATE INDEX _quorate_transactions_2 ON t (x)",
         "PRAGMA schema_version = 1",
         "PRAGMA hard_heap_limit = 1",
         "PRAGMA temp_store_directory = '/'",
@@ -111,8 +110,8 @@ fn a_rollback_that_no_client_has_asked_for_is_fatal() {
     for (sql, expected) in [
         (endless, ends_the_stream),
         ("INSERT OR IGNORE INTO ids VALUES (NULL)", ends_the_stream),
-        ("INSERT INTO u VALUES (zeroblob(2000000))", ends_the_stream),
-        ("SELECT zeroblob(2000000)", fails_alone),
+        ("INSERT INTO u VALUES (zeroblob(9000000))", ends_the_stream),
+        ("SELECT zeroblob(9000000)", fails_alone),
         ("INSERT INTO t VALUES (1)", fails_alone),
         ("INSERT OR ROLLBACK INTO t VALUES (1)", as_asked),
     ] {

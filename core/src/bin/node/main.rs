@@ -33,8 +33,10 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+#[expect(unsafe_code, reason = "the allocator of SQLite is replaced")]
 fn main() -> ExitCode {
-    quorate::sql::bound_sessions();
+    // SAFETY: no other thread exists yet.
+    unsafe { quorate::sql::bound_sessions() };
     let cli = match Cli::read() {
         Ok(cli) => cli,
         Err(failure) => return exit::report("quorate", Err(failure)),
