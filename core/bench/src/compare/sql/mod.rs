@@ -25,7 +25,7 @@ use super::table::row;
 use super::target::Target;
 use crate::args::{Compare, Load};
 use crate::load;
-use crate::servers::{Cost, Usage};
+use crate::servers::{Cost, Usage, reset_peaks};
 use crate::settings::MAX_TOTAL;
 use quorate_cli::exit::{Context, Exit, Failure};
 
@@ -40,6 +40,9 @@ const INSERT: &str = "INSERT INTO t (name, amount) VALUES (hex(randomblob(8)), 4
 /// Adds 1 MiB to the database: each row fills a page.
 const FILL: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 256) \
     INSERT INTO t (amount) SELECT randomblob(4000) FROM n";
+/// Adds 10 MB of short texts.
+const TEXTS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 46400) \
+    INSERT INTO texts SELECT hex(randomblob(100)) FROM n";
 
 const ONE: &str = "SQL, 1 writer: transactions/s";
 const MANY: &str = "SQL, 64 writers: transactions/s";
@@ -47,17 +50,19 @@ const LOCKED: &str = "SQL, 64 writers: times \"locked\"";
 const LOG: &str = "SQL, small insert: bytes of log, without padding";
 const WRITTEN: &str = "SQL, small insert: bytes written, all nodes";
 const MEMORY: &str = "SQL, large database: memory per node, MB";
+const UPKEEP: &str = "SQL, index, DELETE and VACUUM of 500 MB: peak memory, MB";
 const PUT_ALONE: &str = "SQL, p99 of a put: without SQL, ms";
 const PUT_BESIDE: &str = "SQL, p99 of a put: beside 64 writers, ms";
 const PUT_TIMES: &str = "SQL, p99 of a put: beside to without";
 
-const FIGURES: [(&str, Target, usize); 9] = [
+const FIGURES: [(&str, Target, usize); 10] = [
     (ONE, Target::AtLeastTimes(1.2), 0),
     (MANY, Target::AtLeastTimes(10.0), 0),
     (LOCKED, Target::AtMost(0.0), 0),
     (LOG, Target::AtMostTimes(0.1), 0),
     (WRITTEN, Target::None, 0),
     (MEMORY, Target::AtMost(100.0), 0),
+    (UPKEEP, Target::AtMost(100.0), 0),
     (PUT_ALONE, Target::None, 2),
     (PUT_BESIDE, Target::None, 2),
     (PUT_TIMES, Target::AtMost(3.0), 1),
@@ -180,6 +185,28 @@ impl Cluster {
             for (name, value) in puts.into_iter().zip([alone, beside, beside / alone]) {
                 figures.add(name, value);
             }
+        }
+        if let Self::Ours(ours) = self
+            && is_last
+            && wanted.has(UPKEEP)
+        {
+            let mut client = self.connect().await?;
+            client.repeat("CREATE TABLE texts (body TEXT)", 1).await?;
+            client.repeat(TEXTS, 50).await?;
+            reset_peaks(&ours.nodes.pids()).map_err(|why| io::Error::other(why.to_string()))?;
+            for sql in [
+                "VACUUM",
+                "CREATE INDEX i ON texts (body)",
+                "DELETE FROM texts WHERE rowid % 2",
+                "DROP TABLE texts",
+            ] {
+                client.repeat(sql, 1).await?;
+            }
+            let usage = self.usage()?;
+            figures.add(
+                UPKEEP,
+                Cost::between(&usage, &usage, 1, 1.0).peak_bytes_max as f64 / 1e6,
+            );
         }
         if is_last && wanted.has(MEMORY) {
             if let Err(error) = self.connect().await?.repeat(FILL, compare.sql_mib).await {
