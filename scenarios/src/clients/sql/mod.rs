@@ -65,9 +65,12 @@ fn limit(seed: Seed) -> Option<(&'static str, usize)> {
 
 /// The limits about SQL that the nodes of this run have.
 pub(crate) fn limits(setup: &Setup<'_>) -> Vec<(&'static str, usize)> {
+    // In half of the runs, small transactions go through temporary files.
+    let spills = setup.seed.labelled("sql-spills").number().is_multiple_of(2);
+    let memory = spills.then_some(("limit/sql.memory-pages", 4));
     match setup.scenario.sql.hostile {
         true => hostile::LIMITS.to_vec(),
-        false => Vec::from_iter(limit(setup.seed)),
+        false => Vec::from_iter(limit(setup.seed).into_iter().chain(memory)),
     }
 }
 
@@ -88,7 +91,7 @@ impl Clients {
         let settings = setup.options.sql.then(|| scenario.sql.clone())?;
         let mut random = Random::new(seed.labelled("sql-clients").number());
         // A transaction of more than 128 pages costs as much CPU time as a hundred others.
-        let has_large = limits(setup).is_empty() && random.below(4) == 0;
+        let has_large = !settings.hostile && limit(seed).is_none() && random.below(4) == 0;
         let recorder = Arc::new(Recorder::new(settings.operations, has_large, heal));
         let scripts = [2, 5][random.below(2) as usize];
         let shrinks = random.below(2) == 0;
