@@ -203,7 +203,7 @@ async fn accept(server: &Arc<Server>, listener: &dyn Listener, slots: &Arc<Semap
                 tracing::warn!(
                     listener = server.options.name,
                     limit = server.options.max_connections,
-                    "too many connections: some are cut or refused"
+                    "too many connections: some are cut or refused, or have to wait"
                 );
             }
             if server.handler.lets_newcomers_wait() {

@@ -164,7 +164,8 @@ impl Socket {
             let job = Job {
                 id: message.request_id,
                 kind: request.r#type,
-                request: text.slice_ref(json::field(&text, "request").unwrap_or_default()),
+                request: text
+                    .slice_ref(json::field(&text, "request").ok_or(io::ErrorKind::InvalidData)?),
                 max_count: request.max_count.unwrap_or(u32::MAX),
                 stored: self.stored_for(&request),
                 client: Arc::clone(&client),
