@@ -3,6 +3,7 @@
 //! A node with a nearly full disk refuses the commands that add data. A deletion frees
 //! space only after compaction, and first takes some: each deleted key gets one more version.
 
+use quorate_sql::Sweep;
 use quorate_sql::store::{databases, stored_bytes};
 use rusqlite::Connection;
 
@@ -25,6 +26,8 @@ const COPIES_OF_KEY: u64 = 4;
 /// Bytes that the deletion of one key of a lease writes. Such keys are not neighbours, so that each
 /// may change pages of its own.
 const BYTES_PER_LEASE_KEY: u64 = 16 << 10;
+/// A checkpoint follows when sweeps of SQL have deleted so many rows.
+const CHECKPOINT_ROWS: usize = 2048;
 
 /// Whether a command adds data of clients. Only such commands are refused for lack of space.
 ///
@@ -130,6 +133,39 @@ impl Usage {
 }
 
 impl State {
+    /// Takes a step of a sweep of old SQL pages. Returns whether more steps follow. Held batches
+    /// stay held, unless the sweep deletes much.
+    ///
+    /// # Errors
+    /// When the database cannot be written. Held batches are lost then.
+    pub fn sweep_sql(&mut self, sweep: &mut Sweep) -> Result<bool, StateError> {
+        self.check_not_lost()?;
+        self.connection.check_writable()?;
+        let (connection, mvcc) = (&self.connection, self.databases.sql());
+        let mut step = || {
+            let own = self
+                .held
+                .is_none()
+                .then(|| connection.unchecked_transaction())
+                .transpose()?;
+            let deleted = sql_space::counted(connection, || sweep.step(connection, mvcc))?;
+            own.map_or(Ok(()), rusqlite::Transaction::commit)
+                .map(|()| deleted)
+        };
+        let deleted = step().inspect_err(|_| mvcc.replaced());
+        if let (Err(_), Some(held)) = (&deleted, self.held) {
+            self.lose(held);
+        }
+        let deleted = deleted?;
+        self.swept_sql_rows += deleted.unwrap_or(0);
+        if self.swept_sql_rows >= CHECKPOINT_ROWS {
+            self.swept_sql_rows = 0;
+            self.commit_held()?;
+            free_pages::cut_files(&self.connection)?;
+        }
+        Ok(deleted.is_some())
+    }
+
     /// Measures the space in use, without a commit. A snapshot that is being received does not
     /// count for the keys.
     ///

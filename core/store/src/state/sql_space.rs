@@ -1,4 +1,4 @@
-//! The pages of the file that belong to SQL, and the sweep that frees them.
+//! The pages of the file that belong to SQL.
 //!
 //! The state counts the pages in use before and after each write to the tables of SQL. All other
 //! pages in use are the keys'. So no workload of SQL moves the number that the quota limits.
@@ -8,15 +8,9 @@
 //! program adds other rows there, and a copy of the file has another version of the schema. In both
 //! cases a start counts anew.
 
-use quorate_sql::Sweep;
 use rusqlite::{Connection, OptionalExtension as _};
 
-use super::State;
-use super::error::StateError;
 use crate::storage::free_pages::{self, bytes_in_trees};
-
-/// A checkpoint follows when sweeps have deleted so many rows.
-const CHECKPOINT_ROWS: usize = 2048;
 
 /// The bytes of the file's pages that the tables of SQL take, without their roots.
 pub(super) fn bytes(connection: &Connection) -> rusqlite::Result<u64> {
@@ -73,39 +67,4 @@ pub(super) fn check_count(connection: &Connection) -> rusqlite::Result<()> {
     let freed = before.saturating_sub(bytes_in_trees(connection)?);
     trial.rollback()?;
     set_bytes(connection, freed)
-}
-
-impl State {
-    /// Takes a step of a sweep of old SQL pages. Returns whether more steps follow. Held batches
-    /// stay held, unless the sweep deletes much.
-    ///
-    /// # Errors
-    /// When the database cannot be written. Held batches are lost then.
-    pub fn sweep_sql(&mut self, sweep: &mut Sweep) -> Result<bool, StateError> {
-        self.check_not_lost()?;
-        self.connection.check_writable()?;
-        let (connection, mvcc) = (&self.connection, self.databases.sql());
-        let mut step = || {
-            let own = self
-                .held
-                .is_none()
-                .then(|| connection.unchecked_transaction())
-                .transpose()?;
-            let deleted = counted(connection, || sweep.step(connection, mvcc))?;
-            own.map_or(Ok(()), rusqlite::Transaction::commit)
-                .map(|()| deleted)
-        };
-        let deleted = step().inspect_err(|_| mvcc.replaced());
-        if let (Err(_), Some(held)) = (&deleted, self.held) {
-            self.lose(held);
-        }
-        let deleted = deleted?;
-        self.swept_sql_rows += deleted.unwrap_or(0);
-        if self.swept_sql_rows >= CHECKPOINT_ROWS {
-            self.swept_sql_rows = 0;
-            self.commit_held()?;
-            free_pages::cut_files(&self.connection)?;
-        }
-        Ok(deleted.is_some())
-    }
 }
