@@ -7,6 +7,7 @@
 //! version that was last *shown*, and a new dump takes the one that was last committed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -20,12 +21,17 @@ use crate::sweep::Marks;
 /// The id of a database, the number of a page, and the log index that has written it.
 pub(crate) type RowKey = (u64, u32, u64);
 
+/// The longest wait for the reads of pages. Their threads may have lost the processor.
+const READS_WAIT: Duration = Duration::from_millis(50);
+
 /// Multi-version concurrency control for the databases of one store.
 #[derive(Debug, Default)]
 pub struct Mvcc {
     pub(crate) pins: Pins,
     /// Readers share this lock from reading a version until they have pinned it.
     pub(crate) pinning: RwLock<()>,
+    /// Readers share this lock while they read a page from the store.
+    reading: RwLock<()>,
     /// The databases that the open transaction has touched, by name.
     touched: Mutex<BTreeMap<String, Touched>>,
     /// The rows that the open transaction has added.
@@ -75,9 +81,33 @@ impl Mvcc {
         Ok(all.into_values().flatten().collect())
     }
 
-    /// A page of a pinned `database`, if it is not committed yet.
-    #[must_use]
-    pub fn uncommitted_page(&self, database: &SqlDatabase, number: u32) -> Option<Bytes> {
+    /// A page of a pinned `database`. `None` if the store does not have that version any more.
+    ///
+    /// # Errors
+    /// When `store` cannot be read.
+    pub fn page(
+        &self,
+        store: &Connection,
+        database: &SqlDatabase,
+        number: u32,
+    ) -> rusqlite::Result<Option<Bytes>> {
+        let _reading = self.reading.read();
+        match self.uncommitted_page(database, number) {
+            None => store::page(store, database, number),
+            found => Ok(found),
+        }
+    }
+
+    /// Waits a moment for the end of the reads of pages that have begun.
+    ///
+    /// Busy statements leave no instant without a read. The write-ahead log could then never start
+    /// over, and the writes of keys would fill the disk. So a checkpoint waits at its start, for
+    /// the readers of older commits, and after its end, for those that still use the log.
+    pub fn wait_for_reads(&self) {
+        drop(self.reading.try_write_for(READS_WAIT));
+    }
+
+    pub(crate) fn uncommitted_page(&self, database: &SqlDatabase, number: u32) -> Option<Bytes> {
         let rows = (database.id, number, 0)..=(database.id, number, database.version);
         Some(self.added.lock().range(rows).next_back()?.1.clone())
     }

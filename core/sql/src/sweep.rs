@@ -185,7 +185,7 @@ impl Sweep {
         Ok(Some(deleted))
     }
 
-    /// Ends the pins that this pass has found to keep too many pages, or to keep them for `longest`.
+    /// Ends the pins that this pass has found to keep too much, or to keep it for `longest`.
     /// Returns whether another pass can delete more.
     #[must_use]
     pub fn expire_pins(

@@ -9,6 +9,7 @@ use crate::node::lasting_failure::LastingFailure;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::state::Reader;
+use crate::storage::free_pages::Shrink;
 
 const ROUND: Duration = Duration::from_secs(5);
 /// Fewer free bytes are not worth a checkpoint.
@@ -23,11 +24,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let readers = replica.committed().filter(|_| !replica.avoids_disk());
         let size = readers.and_then(|readers| readers.with(Reader::size).ok());
         let is_due = size.is_some_and(|(all, in_use)| all - in_use >= LEAST_BYTES.max(all / 3));
-        if std::mem::replace(&mut was_due, is_due)
-            && is_due
-            && let Some(defragmenter) = replica.upkeep().defragmenter()
-        {
-            match defragmenter.run().await {
+        if std::mem::replace(&mut was_due, is_due) && is_due {
+            match shrink(&replica).await {
                 Ok(()) => _ = failure.ends(),
                 Err(error) if failure.begins(&error) => {
                     tracing::warn!(%error, "the databases could not be made smaller");
@@ -36,4 +34,17 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             }
         }
     }
+}
+
+/// Takes half of the time of the state's thread. Gigabytes of free pages go back over minutes.
+async fn shrink(replica: &Replica) -> std::io::Result<()> {
+    while let Some(defragmenter) = replica.upkeep().defragmenter() {
+        let began = runtime::now();
+        if defragmenter.step().await? == Shrink::Done {
+            break;
+        }
+        drop(defragmenter);
+        runtime::sleep((runtime::now() - began).min(ROUND)).await;
+    }
+    Ok(())
 }

@@ -128,7 +128,7 @@ impl SqlGuard {
         runtime::next_round(if is_busy { ROUNDS.1 } else { ROUNDS.0 }).await;
     }
 
-    /// Follows the free space for as long as the node runs, and shortens the files if SQL needs that.
+    /// Follows the free space while the node runs, and shortens the files if SQL needs that.
     pub(crate) async fn watch(self: Arc<Self>) {
         let upkeep = self.replica.upkeep();
         loop {

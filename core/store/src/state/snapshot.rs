@@ -90,6 +90,7 @@ impl SnapshotReader {
             self.read_page()?;
         }
         if self.ready.is_empty() {
+            self.view.release_history();
             let piece = self.view.sql_piece(quorate_sql::Scope::Replica)?;
             self.ready.extend(piece.map(Content::Sql));
         }

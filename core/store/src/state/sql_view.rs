@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use quorate_sql::{Pages, Pin, SqlError, store};
+use quorate_sql::{Pages, Pin, SqlError};
 
 use super::error::StateError;
 use super::reader_pool::Readers;
@@ -50,16 +50,11 @@ impl Pages for SqlView {
     fn page(&self, number: u32) -> Result<Bytes, SqlError> {
         let gone = || SqlError::unavailable("the node has replaced its state meanwhile");
         let readers = self.readers.upgrade().ok_or_else(gone)?;
-        let page = match readers
-            .databases
-            .sql()
-            .uncommitted_page(&self.database, number)
-        {
-            None => readers.with(|reader| {
-                store::page(reader.connection(), &self.database, number).map_err(StateError::from)
-            }),
-            found => Ok(found),
-        };
+        let mvcc = readers.databases.sql();
+        let page = readers.with(|reader| {
+            mvcc.page(reader.connection(), &self.database, number)
+                .map_err(StateError::from)
+        });
         if self.pin.has_expired() {
             return Err(SqlError::unavailable(
                 "the snapshot is too old: the node has deleted its pages",

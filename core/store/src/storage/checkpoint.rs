@@ -67,6 +67,7 @@ pub struct Checkpoint {
 /// When SQLite cannot read or write. No connection may write to the database then.
 pub(super) fn checkpoint(connection: &DatabaseConnection) -> Result<Checkpoint, DatabaseError> {
     connection.check_writable()?;
+    connection.wait_for_sql_reads();
     let moved = connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
         let (logged, moved): (i64, i64) = (row.get(1)?, row.get(2)?);
         // Both are -1 when another checkpoint is running.
@@ -79,6 +80,7 @@ pub(super) fn checkpoint(connection: &DatabaseConnection) -> Result<Checkpoint, 
         connection.forbid_writes(&error);
         connection.error(error)
     })?;
+    connection.wait_for_sql_reads();
     connection.note_wal_pages(moved.logged);
     Ok(moved)
 }

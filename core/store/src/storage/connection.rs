@@ -87,6 +87,11 @@ impl DatabaseConnection {
         self.registration.has_failed_read.load(Ordering::Relaxed)
     }
 
+    /// See [`quorate_sql::Mvcc::wait_for_reads`].
+    pub(super) fn wait_for_sql_reads(&self) {
+        self.registration.databases.sql().wait_for_reads();
+    }
+
     /// Converts an error of this database.
     pub(super) fn error(&self, error: rusqlite::Error) -> DatabaseError {
         let Registration {

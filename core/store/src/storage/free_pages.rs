@@ -5,7 +5,8 @@
 //! step moves [`STEP_PAGES`] pages from the end of the file into free pages. It needs a few MiB of
 //! disk, whatever the size of the database.
 //!
-//! The space is back when a checkpoint has cut the file, so each call ends with one.
+//! The space is back when a checkpoint has cut the file, so a step ends with one. With a long
+//! freelist the steps are smaller, and several share a checkpoint.
 
 use rusqlite::{Connection, ErrorCode};
 
@@ -15,7 +16,7 @@ use super::database_error::DatabaseError;
 /// Pages that one step moves.
 const STEP_PAGES: u64 = 1024;
 /// The entries of the freelist that one step may read. SQLite searches that list for each page.
-const STEP_SEARCHES: u64 = 32 << 20;
+const STEP_SEARCHES: u64 = 8 << 20;
 /// Disk space that a copy needs besides that for the content.
 const MARGIN_BYTES: u64 = 4 << 20;
 
@@ -99,9 +100,12 @@ pub fn give_back(connection: &DatabaseConnection) -> Result<Shrink, DatabaseErro
     if free == 0 {
         return Ok(Shrink::Done);
     }
-    let count = (STEP_SEARCHES / free).clamp(STEP_PAGES / 32, STEP_PAGES);
+    let count = (STEP_SEARCHES / free).clamp(STEP_PAGES / 128, STEP_PAGES);
     move_pages(connection, count).map_err(|error| failure(connection, error))?;
-    cut_files(connection).map(|()| Shrink::More)
+    if count == STEP_PAGES || free % STEP_PAGES < count {
+        cut_files(connection)?;
+    }
+    Ok(Shrink::More)
 }
 
 /// Runs a checkpoint that cuts the database's file and its write-ahead log. With a reader in the
@@ -111,8 +115,17 @@ pub fn give_back(connection: &DatabaseConnection) -> Result<Shrink, DatabaseErro
 /// As [`give_back`].
 pub fn cut_files(connection: &DatabaseConnection) -> Result<(), DatabaseError> {
     connection.check_writable()?;
-    let cut = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
-    cut.map_err(|error| failure(connection, error))
+    // The second attempt follows the reads that have begun during the first.
+    for _ in 0..2 {
+        connection.wait_for_sql_reads();
+        let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| {
+            row.get::<_, bool>(0)
+        });
+        if !is_busy.map_err(|error| failure(connection, error))? {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn failure(connection: &DatabaseConnection, error: rusqlite::Error) -> DatabaseError {
