@@ -136,10 +136,12 @@ impl Session {
             heap: Cell::default(),
         };
         session.configure(limits.steps)?;
-        session.carrier = session.own(Carrier::new)?;
-        session.own(full_text::guard)?;
-        // This loads the schema. It comes last, so that `weight` finds its steps.
-        session.own(|own| own.execute_batch("PRAGMA cache_size = -256"))?;
+        // One job, so that `weight` finds the steps that have loaded the schema.
+        session.carrier = session.own(|own| {
+            own.execute_batch("PRAGMA cache_size = -256")?;
+            full_text::guard(own)?;
+            Carrier::new(own)
+        })?;
         session.end()?;
         Ok(session)
     }
@@ -147,13 +149,14 @@ impl Session {
     /// What it costs a new session to load the schema and the statistics of `pages`, in bytes.
     fn weight(pages: Arc<dyn Pages>) -> Result<i64, SqlError> {
         let steps = 2 * SCHEMA_BYTES as u64 / STEP_BYTES;
-        let new = Self::open(
-            pages,
-            Limits {
-                steps,
-                ..Limits::default()
-            },
-        )?;
+        let limits = Limits {
+            steps,
+            ..Limits::default()
+        };
+        let new = match Self::open(pages, limits) {
+            Err(error) if error.code == "SQLITE_INTERRUPT" => return Ok(i64::MAX),
+            new => new?,
+        };
         let steps = new.hooks.steps.load(Ordering::Relaxed) * STEP_BYTES;
         Ok(new.heap.get().bytes.max(steps.cast_signed()))
     }

@@ -88,13 +88,13 @@ fn a_database_leaves_room_for_others_and_can_delete_without_room() {
     let temporary = |rows| format!("CREATE TEMP TABLE t (x); {}", fill(rows));
     let [mut first, mut second, mut other] =
         [1, 1, 2].map(|id| session(replica.view(), &scratch, id, Mode::Read));
-    run(&mut first, &temporary(4900)).unwrap();
+    run(&mut first, &temporary(4400)).unwrap();
     assert_eq!(
-        run(&mut second, &temporary(1800)).unwrap_err().code,
+        run(&mut second, &temporary(1400)).unwrap_err().code,
         "SQLITE_FULL"
     );
     drop(second);
-    run(&mut other, &temporary(1800)).unwrap();
+    run(&mut other, &temporary(1400)).unwrap();
 
     scratch.set_room(0);
     replica.commit(&fill(2000));
