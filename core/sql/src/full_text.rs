@@ -1,12 +1,14 @@
-//! Makes `snippet`, `highlight` and `bm25` of FTS5 end with their statement.
+//! Bounds the work of FTS5 that no interrupt reaches.
 //!
 //! `snippet` compares each match in a row with each other match, which can take hours. It reads the
 //! matches through a table of functions. We give it a table that fails after an interrupt.
 //!
-//! FTS5 has no call that finds a registered function, so this file knows two private structures.
+//! FTS5 has no call that finds a registered function, and no limit for `NEAR`. So this file knows
+//! three private structures.
 
 #![expect(unsafe_code, reason = "FTS5's functions are C functions")]
 
+use std::cell::Cell;
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 use std::sync::OnceLock;
@@ -14,15 +16,21 @@ use std::sync::OnceLock;
 use rusqlite::Connection;
 use rusqlite::ffi::{self, Fts5Context, Fts5ExtensionApi};
 
-use crate::interrupt;
+use crate::{interrupt, script};
 
 const _: () = assert!(
     ffi::SQLITE_VERSION_NUMBER / 1000 == 3055,
-    "compare `Global` and `Auxiliary` with the new sqlite3.c"
+    "compare `Global`, `Auxiliary` and `NEAR_BYTES` with the new sqlite3.c"
 );
 
 /// The most phrases of a query that is ranked. FTS5 visits each of them for each match in a row.
 const PHRASES: c_int = 1000;
+
+/// The sizes of a `struct Fts5ExprNearset` for 16 to 64 phrases. It grows by 64 bytes at a time.
+const NEAR_BYTES: std::ops::RangeInclusive<c_int> = 160..=544;
+
+/// The longest statement that creates a virtual table. A tokenizer sorts its options by insertion.
+const DEFINITION_BYTES: usize = 16 << 10;
 
 /// The first fields of `struct Fts5Global`.
 #[repr(C)]
@@ -47,6 +55,59 @@ struct Auxiliary {
 /// FTS5's own table. The process has one.
 static API: OnceLock<Fts5ExtensionApi> = OnceLock::new();
 const COMPLETE: &str = "the tables of FTS5 have all functions";
+
+/// Reallocates the block `old` by `grow`, unless that gives a group of `NEAR` its 65th phrase. FTS5
+/// visits each phrase for each position of each phrase. The sequence of its sizes marks a group.
+/// `grow` takes the bytes to count for the session.
+pub(crate) fn bound_near(
+    old: *mut c_void,
+    bytes: c_int,
+    grow: impl FnOnce(c_int) -> *mut c_void,
+) -> *mut c_void {
+    thread_local! {
+        /// The block that has grown like a group so far, and its next size.
+        static GROUP: Cell<(*mut c_void, c_int)> = const { Cell::new((ptr::null_mut(), 0)) };
+    }
+    if bytes != *NEAR_BYTES.start() && GROUP.get() != (old, bytes) {
+        return grow(bytes);
+    }
+    // No session has room for so many bytes.
+    let new = grow(if NEAR_BYTES.contains(&bytes) {
+        bytes
+    } else {
+        c_int::MAX
+    });
+    GROUP.set((new, bytes + 64));
+    new
+}
+
+pub(crate) fn is_long_definition(sql: &str) -> bool {
+    let is_virtual = || {
+        script::names(sql)
+            .nth(1)
+            .is_some_and(|it| it.0.eq_ignore_ascii_case("VIRTUAL"))
+    };
+    sql.len() > DEFINITION_BYTES && is_virtual()
+}
+
+/// Opens each virtual table if `sql` checks the database. FTS5 notices the commits of other
+/// connections only then, and would report damage where its cache is old.
+pub(crate) fn refresh_for_check(connection: &Connection, sql: &str) {
+    let is_check = |name: String| {
+        matches!(
+            name.trim_start_matches("pragma_"),
+            "integrity_check" | "quick_check"
+        )
+    };
+    let may_check = sql.contains("_check") || sql.contains("_CHECK");
+    if may_check && script::names(sql).any(|it| is_check(it.0.to_ascii_lowercase())) {
+        let all = "SELECT group_concat(format('SELECT 1 FROM main.\"%w\" WHERE rowid = 0', name), ';')
+            FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0 AND sql NOT LIKE '%fts5vocab%'";
+        // The check itself reports a table that cannot be opened.
+        let all = connection.query_row(all, [], |row| row.get::<_, String>(0));
+        let _ = all.and_then(|all| connection.execute_batch(&all));
+    }
+}
 
 /// Hides each function of a new connection behind [`guarded`].
 pub(crate) fn guard(connection: &Connection) -> rusqlite::Result<()> {

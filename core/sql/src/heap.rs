@@ -19,7 +19,7 @@ use std::sync::OnceLock;
 
 use rusqlite::ffi;
 
-use crate::interrupt;
+use crate::{full_text, interrupt};
 
 /// The most bytes that a session has while a statement runs.
 const HEAP_BYTES: i64 = 64 << 20;
@@ -180,7 +180,9 @@ unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
 
 unsafe extern "C" fn reallocate(block: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: as above.
-    unsafe { replace(block, bytes, || (wrapped().reallocate)(block, bytes)) }
+    let grow =
+        |counted| unsafe { replace(block, counted, || (wrapped().reallocate)(block, bytes)) };
+    full_text::bound_near(block, bytes, grow)
 }
 
 unsafe extern "C" fn free(block: *mut c_void) {

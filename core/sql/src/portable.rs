@@ -97,6 +97,17 @@ impl Carrier {
         self.counters.lock().changes = None;
     }
 
+    /// Makes `changes()` 0.
+    pub(crate) fn clear_count(&self, connection: &Connection) {
+        let mut counters = self.counters.lock();
+        let ([_, total], own_total) = (counters.shown(connection), connection.total_changes());
+        *counters = Counters {
+            changes: Some(0),
+            total,
+            own_total,
+        };
+    }
+
     pub(crate) fn save(&self, connection: &Connection) -> Portable {
         let [changes, total] = self.counters.lock().shown(connection);
         Portable {

@@ -44,6 +44,8 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
                 '-' if rest.starts_with("--") => (behind(2, "\n"), false),
                 '/' if rest.starts_with("/*") => (behind(2, "*/"), false),
                 '\'' | '"' | '`' => (behind(1, &rest[..1]), true),
+                // SQLite skips these too.
+                '\u{feff}' | '\x0b' => (first.len_utf8(), false),
                 '[' => (behind(1, "]"), true),
                 _ if is_word(first) => (rest.find(|it| !is_word(it)).unwrap_or(rest.len()), true),
                 _ => (1, !first.is_ascii_whitespace()),

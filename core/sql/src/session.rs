@@ -238,6 +238,13 @@ impl Session {
         self.own(|own| self.carrier.restore(own, state))
     }
 
+    /// Notes that `sql` would write and has found the database locked. That resets `changes()`.
+    pub fn note_locked(&self, sql: &str) {
+        if script::brief_intent(sql) == Intent::Change || script::begins_with(sql, &["WITH"]) {
+            self.carrier.clear_count(&self.connection);
+        }
+    }
+
     /// Whether a statement has further rows.
     #[must_use]
     pub fn is_paused(&self) -> bool {
@@ -358,6 +365,12 @@ impl Session {
         }
         if authorizer::takes_own_name(sql) {
             return Err(SqlError::new("SQLITE_AUTH", "this name is reserved"));
+        }
+        if full_text::is_long_definition(sql) {
+            return Err(SqlError::new(
+                "SQLITE_TOOBIG",
+                "the definition of the virtual table is too long",
+            ));
         }
         let mut sql = sql;
         if let Some((name, bare)) = script::pragma(sql) {
@@ -481,6 +494,9 @@ read_schema(own)
                 && self.writes_database(sql).unwrap_or(true)
             {
                 return Err(refusal);
+            }
+            if !writes {
+                full_text::refresh_for_check(connection, sql);
             }
             program::bound(connection, &statement, sql)?;
             let before = connection.total_changes();

@@ -60,7 +60,7 @@ const OTHERS: &str = "\
     SELECT * FROM t
     SELECT * FROM typed ORDER BY k LIMIT 9
     SELECT * FROM child FULL JOIN late USING (id) ORDER BY 1, 2
-    SELECT id, total(i) OVER (ORDER BY id), quote(s), quote(n) FROM t
+    SELECT id, total(i) OVER (ORDER BY id), hex(s), quote(n) FROM t
     SELECT snippet(words, 0, '[', ']', '…', 2), rank FROM words('a OR b') ORDER BY rank, rowid
     SELECT * FROM found
     SELECT * FROM boxes WHERE high > ?1
@@ -234,5 +234,17 @@ fn drawn_statements_get_the_responses_of_a_plain_sqlite() {
         batons[side] = reply["baton"].clone();
         kinds.insert(expected[0].to_string());
     }
-    assert!(kinds.len() >= 12, "too few kinds of responses: {kinds:?}");
+    for kind in [
+        "BUSY\"",
+        "BUSY_SNAPSHOT",
+        "FOREIGNKEY",
+        "UNIQUE",
+        "MISMATCH",
+        "UNSUPPORTED",
+    ] {
+        assert!(
+            kinds.iter().any(|it| it.contains(kind)),
+            "no statement has met {kind}"
+        );
+    }
 }

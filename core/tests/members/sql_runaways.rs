@@ -12,9 +12,18 @@ fn no_statement_keeps_its_thread_after_its_time() {
     let succeeds = |sql| run(sql)["results"][0]["type"] == "ok";
     for sql in [
         "CREATE VIRTUAL TABLE IF NOT EXISTS f USING fts5(x)",
+        "CREATE VIRTUAL TABLE IF NOT EXISTS near USING fts5(x)",
+        "INSERT INTO near VALUES (replace(hex(zeroblob(9000)), '00', 'a '))",
         "INSERT INTO f VALUES (replace(hex(zeroblob(300000)), '00', 'a '))",
     ] {
         eventually("the table is filled", || succeeds(sql));
+    }
+    for (phrases, works) in [(64, true), (65, false)] {
+        let reply = run(&format!(
+            "SELECT * FROM near('NEAR({})')",
+            "b ".repeat(phrases)
+        ));
+        assert_eq!(reply["code"] != "SQLITE_NOMEM", works, "{reply}");
     }
     let of = |bytes, expression: &str| {
         format!("SELECT {expression} FROM (SELECT printf('%.*c', {bytes}, 'x') AS x)")
@@ -34,6 +43,11 @@ fn no_statement_keeps_its_thread_after_its_time() {
         of(8_000_000, &many(30_000, "length(x)")),
         format!("{keys} SELECT length(json_patch('{{}}', json_group_object('' || i, 1))) FROM n"),
         "SELECT snippet(f, 0, '', '', '', 9) FROM f('a')".to_owned(),
+        format!("SELECT count(*) FROM near('NEAR({})')", "a ".repeat(2000)),
+        format!(
+            "CREATE VIRTUAL TABLE g USING fts5(x, tokenize = \"unicode61 separators '{}'\")",
+            String::from_iter('一'..'龥').repeat(30)
+        ),
     ] {
         // Each of them would keep a thread, and the database has no more.
         for _ in 0..3 {

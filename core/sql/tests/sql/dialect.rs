@@ -197,3 +197,15 @@ fn alter_column_converts_the_rows_or_changes_nothing() {
     assert_eq!(rows, "9 old 10 old 11 it's");
     assert_eq!(query(replica.view(), "PRAGMA integrity_check"), "ok");
 }
+
+#[test]
+fn integrity_check_sees_the_full_text_index_of_another_session() {
+    let replica = Replica::in_memory();
+    replica.commit("CREATE VIRTUAL TABLE f USING fts5(x)");
+    let mut session = replica.session();
+    for _ in 0..2 {
+        session.begin(replica.view(), Mode::Read);
+        assert_eq!(run(&mut session, "PRAGMA integrity_check").unwrap(), "ok");
+        replica.commit("INSERT INTO f VALUES ('word')");
+    }
+}

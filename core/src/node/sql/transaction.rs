@@ -60,7 +60,7 @@ impl Exchange<'_> {
         // Without temporary tables these statements write to the database, unless they are wrong.
         let writes = matches!(intent, Intent::Change | Intent::BeginImmediate)
             && self.stream.portable.is_some();
-        let (asked, floor) = (Arc::new(asked), self.floor);
+        let (asked, floor, text) = (Arc::new(asked), self.floor, Arc::clone(&sql));
         let job =
             move |session: &mut Session, room: &mut usize| session.start(&sql, &asked, room, floor);
         if !(may_take_turn && writes && !self.open().has_snapshot) {
@@ -72,7 +72,13 @@ impl Exchange<'_> {
                 result => return result,
             }
         }
-        self.take_turn().await?;
+        if let Err(error) = self.take_turn().await {
+            self.stream
+                .session
+                .iter()
+                .for_each(|it| it.note_locked(&text));
+            return Err(error);
+        }
         self.step(job).await
     }
 
