@@ -6,7 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::RwLock;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::Acceptor;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ConnectionCommon, ServerConfig};
@@ -193,7 +194,6 @@ impl NodeTls {
             tls: self.clone(),
             node,
             purpose: Purpose::Own,
-            failed: Arc::default(),
         }
     }
 
@@ -302,8 +302,6 @@ pub struct NodeDial {
     tls: NodeTls,
     node: NodeId,
     purpose: Purpose,
-    /// The addresses whose last dial has not succeeded, the oldest dial first.
-    failed: Arc<Mutex<Vec<String>>>,
 }
 
 impl NodeDial {
@@ -316,34 +314,37 @@ impl NodeDial {
         }
     }
 
-    /// Tries the node's addresses in turn. A silent address can use up the caller's time, so the
-    /// next dial tries that address last.
+    /// Tries the node's addresses with staggered starts, as RFC 8305 does. So a silent address
+    /// delays neither the others nor one that this node learns meanwhile.
     pub(crate) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let name = node_dns(self.tls.view.get().cluster, self.node);
-        let mut addresses = self.tls.view.addresses_of(self.node);
-        {
-            let mut failed = self.failed.lock();
-            failed.retain(|address| addresses.contains(address));
-            addresses.sort_by_key(|address| failed.iter().position(|it| it == address));
-        }
+        const STAGGER: std::time::Duration = std::time::Duration::from_millis(100);
+        let name = &node_dns(self.tls.view.get().cluster, self.node);
         let mut error = io::Error::new(
             io::ErrorKind::AddrNotAvailable,
             format!("no address of node {} is known", self.node),
         );
-        for address in addresses {
-            let forget = || self.failed.lock().retain(|it| *it != address);
-            forget();
-            self.failed.lock().push(address.clone());
-            match self.tls.dial_at(&address, &name, self.purpose).await {
-                Ok(stream) => {
-                    forget();
+        let (mut tried, mut attempts) = (Vec::new(), FuturesUnordered::new());
+        loop {
+            let mut addresses = self.tls.view.addresses_of(self.node).into_iter();
+            if let Some(address) = addresses.find(|it| !tried.contains(it)) {
+                tried.push(address.clone());
+                attempts.push(async move {
+                    (
+                        self.tls.dial_at(&address, name, self.purpose).await,
+                        address,
+                    )
+                });
+            }
+            match runtime::timeout(STAGGER, attempts.next()).await {
+                Ok(Some((Ok(stream), address))) => {
                     self.tls.view.note_reached(self.node, &address);
                     return Ok(buffered(stream));
                 }
-                Err(failed) => error = failed,
+                Ok(Some((Err(failed), _))) => error = failed,
+                Ok(None) => return Err(error),
+                Err(_) => {}
             }
         }
-        Err(error)
     }
 }
 
