@@ -32,9 +32,9 @@ const PATTERN_WORK: c_int = 1 << 30;
 
 /// Ends the statements of a session from another thread.
 #[derive(Clone)]
-pub struct Interrupter(Arc<State>);
+pub struct Interrupter(Arc<Signal>);
 
-struct State {
+struct Signal {
     is_set: AtomicBool,
     /// `None` before the connection is closed.
     connection: Mutex<Option<Handle>>,
@@ -50,7 +50,7 @@ pub(crate) struct Interrupt(Interrupter);
 
 thread_local! {
     /// Null, or the state of the session that runs on this thread.
-    static CURRENT: Cell<*const State> = const { Cell::new(ptr::null()) };
+    static CURRENT: Cell<*const Signal> = const { Cell::new(ptr::null()) };
 }
 
 impl Interrupter {
@@ -68,7 +68,7 @@ impl Interrupter {
     }
 }
 
-impl State {
+impl Signal {
     fn limit_patterns(&self, change: impl FnOnce(c_int) -> c_int) {
         if let Some(Handle(connection)) = *self.connection.lock()
             && !self.is_set.load(Ordering::Relaxed)
@@ -94,7 +94,7 @@ impl Interrupt {
             ffi::sqlite3_db_config(handle, ffi::SQLITE_DBCONFIG_LOOKASIDE, none, 0, 0);
             Handle(handle)
         };
-        Self(Interrupter(Arc::new(State {
+        Self(Interrupter(Arc::new(Signal {
             is_set: AtomicBool::new(false),
             connection: Mutex::new(Some(handle)),
         })))
@@ -110,7 +110,7 @@ impl Interrupt {
 
     /// Runs `job`, in which the functions of this module refer to this session.
     pub(crate) fn watch<T>(&self, job: impl FnOnce() -> T) -> T {
-        struct Restore(*const State);
+        struct Restore(*const Signal);
         impl Drop for Restore {
             fn drop(&mut self) {
                 CURRENT.set(self.0);
@@ -127,7 +127,7 @@ impl Drop for Interrupt {
     }
 }
 
-fn with_current<T>(job: impl FnOnce(&State) -> T) -> Option<T> {
+fn with_current<T>(job: impl FnOnce(&Signal) -> T) -> Option<T> {
     // SAFETY: `Interrupt::watch` borrows the state for as long as the pointer is set.
     unsafe { CURRENT.get().as_ref() }.map(job)
 }

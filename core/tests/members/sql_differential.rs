@@ -171,6 +171,8 @@ fn drawn_statements_get_the_responses_of_a_plain_sqlite() {
         plain.execute_batch(settings).unwrap();
         plain
     };
+    // The shop has this table, and `VACUUM` shows the size of the schema in `last_insert_rowid()`.
+    connect().execute_batch("CREATE TABLE counter (n)").unwrap();
     let (mut plains, mut batons) = ([connect(), connect()], [Value::Null, Value::Null]);
     let of = |side: usize, texts: &[&'static str]| {
         (
