@@ -117,9 +117,7 @@ pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
         return false;
     };
     let name = pragma_name.to_ascii_lowercase();
-    let is_query = ["info", "_list", "_check"]
-        .iter()
-        .any(|end| name.ends_with(end));
+    let is_query = script::is_query(&name);
     let is_temporary = context.database_name.is_some_and(|it| it != "main");
     let travels = is_among(&crate::portable::SETTINGS, &name)
         || is_among(&OF_THE_FILE, &name) && !is_temporary;

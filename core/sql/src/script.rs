@@ -133,6 +133,11 @@ pub fn intent(sql: &str) -> Intent {
     match words.next().unwrap_or_default().as_str() {
         "SELECT" | "VALUES" | "EXPLAIN" => Intent::Read,
         "COMMIT" | "END" | "RELEASE" => Intent::Commit,
+        "PRAGMA"
+            if pragma(sql).is_some_and(|(name, _)| is_query(&name) || name == "foreign_keys") =>
+        {
+            Intent::Read
+        }
         "ROLLBACK" => Intent::Rollback,
         // A name of a parameter may hide a quote from `tokens`, as in `$a(')`.
         "WITH"
@@ -159,6 +164,13 @@ pub fn intent(sql: &str) -> Intent {
         word if is_change(word) => Intent::Change,
         _ => Intent::Other,
     }
+}
+
+/// Whether the pragma of this name, in lower case, only reads, whatever its argument.
+pub(crate) fn is_query(pragma: &str) -> bool {
+    ["info", "_list", "_check"]
+        .iter()
+        .any(|end| pragma.ends_with(end))
 }
 
 /// As [`intent`], in a short time. Of a long text it knows only whether it changes rows.

@@ -23,6 +23,8 @@ pub(super) enum Holding {
     Turn = b'w',
     /// A cursor, after which the stream may hold anything.
     Cursor = b'c',
+    /// A cursor that changes nothing, on a stream without changes.
+    Query = b'q',
     /// The last rows of a cursor. Its client goes on with a [`Traveller`].
     Rows = b'd',
 }
@@ -35,10 +37,16 @@ impl Holding {
             Self::Snapshot,
             Self::Turn,
             Self::Cursor,
+            Self::Query,
             Self::Rows,
         ];
         all.into_iter()
             .find(|it| baton.starts_with(char::from(*it as u8)))
+    }
+
+    /// Whether the stream has a cursor, and goes on under the same baton after it.
+    pub(super) fn outlives_cursor(self) -> bool {
+        matches!(self, Self::Cursor | Self::Query)
     }
 
     pub(super) fn new_baton(self) -> String {

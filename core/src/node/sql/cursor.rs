@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use super::exchange::Exchange;
 use crate::runtime;
 use crate::sql::hrana::{Batch, BatchResult, CursorEntry, Rows, Step};
+use crate::sql::script::{self, Intent};
 use crate::sql::{Session, SqlError};
 
 /// The bytes of a piece, without its last row.
@@ -22,13 +23,25 @@ pub(super) struct Cursor {
     done: BatchResult,
     /// Whether the step behind those has further rows.
     is_paused: bool,
+    /// Whether the texts of all steps show that they change nothing.
+    pub(super) only_reads: bool,
     /// The memory of the steps.
     pub(super) bytes: usize,
 }
 
 impl Cursor {
     pub(super) fn new(batch: Batch, json_bytes: usize) -> Self {
+        let reads = |sql: &str| {
+            !matches!(
+                script::brief_intent(sql),
+                Intent::Change | Intent::BeginImmediate | Intent::Other
+            )
+        };
         Self {
+            only_reads: batch
+                .steps
+                .iter()
+                .all(|step| step.stmt.source.sql.as_deref().is_some_and(reads)),
             steps: batch.steps.into(),
             done: BatchResult::default(),
             is_paused: false,

@@ -32,7 +32,7 @@ struct Stakes {
 impl Stakes {
     async fn of(request: &SqlRequest) -> Self {
         if !request.rest.is_empty() {
-            let may_commit = !request.stale && Holding::of(&request.rest) != Some(Holding::Rows);
+            let may_commit = !request.stale && Holding::of(&request.rest) == Some(Holding::Cursor);
             return Self {
                 may_commit,
                 is_bound: true,

@@ -155,7 +155,7 @@ impl SqlService {
 
     /// Serves a request on this node.
     pub(crate) async fn serve(self: &Arc<Self>, request: SqlRequest) -> SqlReply {
-        if Holding::of(&request.rest) != Some(Holding::Cursor) {
+        if !Holding::of(&request.rest).is_some_and(Holding::outlives_cursor) {
             return self.within_deadline(&request).await;
         }
         // A client may drop its cursor and go on with the transaction, so the piece is finished.
@@ -334,7 +334,7 @@ impl SqlService {
         let name = match Holding::of(&request.rest) {
             _ if is_closed => None,
             // The first piece has told the client its baton.
-            Some(holding) => (has_rest || holding == Holding::Cursor).then(|| request.rest.clone()),
+            Some(holding) => (has_rest || holding.outlives_cursor()).then(|| request.rest.clone()),
             None => stream.holding().map(Holding::new_baton),
         };
         let baton = match &name {

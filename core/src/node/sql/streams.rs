@@ -87,6 +87,7 @@ impl Stream {
             (Some(cursor), _) if cursor.has_only_rows() && is_autocommit && can_travel => {
                 Holding::Rows
             }
+            (Some(cursor), _) if cursor.only_reads && !self.has_turn() => Holding::Query,
             (Some(_), _) => Holding::Cursor,
             (None, Some(open)) if open.has_turn() => Holding::Turn,
             (None, Some(open)) if open.has_snapshot => Holding::Snapshot,

@@ -306,7 +306,7 @@ impl Client {
         if head.is_cursor {
             self.stream.used = Some(call.span().0);
         }
-        call.may_commit = head.is_cursor || call.takes_turn;
+        call.may_commit = call.takes_turn;
         call.nodes.insert(self.stream.port.host);
         let response = self.stream.batch(&all, head).await;
         let results = response.as_deref().unwrap_or_default();

@@ -7,58 +7,86 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use quorate_jepsen_style::check::Report;
 use rusqlite::types::{Value as Stored, ValueRef};
-use rusqlite::{Connection, ErrorCode};
+use rusqlite::{Connection, ErrorCode, MAIN_DB, TransactionState};
 use serde_json::{Value, json};
 
 use super::judge::blame;
-use super::record::{Call, PARTLY_COMMITTED};
+use super::record::{Call, PARTLY_COMMITTED, Record};
 use super::script::ALL_ROWS;
 use super::shadow::broken;
 use super::transaction::SCHEMA;
 
-/// Judges the scripts among `calls`.
-pub(super) fn compare(calls: &[Call]) -> Result<(), Report> {
+/// Judges the scripts of a run. Beside a writer, each write that follows a read in its transaction
+/// may be locked out, so some choice of such writes has to explain a script.
+pub(super) fn compare(record: &Record) -> Result<(), Report> {
+    let calls = &record.calls;
     let last = calls
         .iter()
         .rfind(|it| it.is("script-rows") && it.error.is_none());
     let left = last.map(|it| list(&it.script.results[0]["response"]["result"]["rows"]));
     for call in calls.iter().filter(|it| it.is("script")) {
-        let database = Connection::open_in_memory().map_err(|error| broken(&error))?;
-        let table = SCHEMA.lines().find(|line| line.contains("TABLE scripts"));
-        database
-            .execute_batch(table.unwrap_or_default())
-            .map_err(|error| broken(&error))?;
-        let requests = &call.script.requests;
-        let mut interpreter = Interpreter {
-            database: &database,
-            requests,
-            states: vec![json!([])],
+        let (mut locked, mut upgrades) = (0, 0);
+        let Err(report) = replay(call, left, locked, &mut upgrades) else {
+            continue;
         };
-        for (place, request) in requests.iter().enumerate() {
-            let expected = match interpreter.request(request) {
-                Ok(response) => json!({"type": "ok", "response": response}),
-                Err(error) => json!({"type": "error", "error": error}),
-            };
-            let got = &call.script.results[place];
-            if call.error.is_none() && !agrees(got, &expected) {
-                let reason = format!("a plain SQLite gives another result for request {place}");
-                return Err(differs(call, reason, got, &expected));
+        loop {
+            locked += 1;
+            if locked >> upgrades != 0 || !record.had_rival(call) {
+                return Err(report);
+            }
+            if replay(call, left, locked, &mut upgrades).is_ok() {
+                break;
             }
         }
-        let states = interpreter.states;
-        let allowed = match &call.error {
-            None => &states[states.len() - 1..],
-            Some(error) if error.code == PARTLY_COMMITTED => partly(&states, &error.message),
-            Some(error) if error.is_open() => &states[..],
-            Some(_) => &states[..1],
+    }
+    Ok(())
+}
+
+/// Judges one script. The bits of `locked` say which of its writes after a read fail. `upgrades`
+/// rises to the number of such writes.
+fn replay(
+    call: &Call,
+    left: Option<&[Value]>,
+    locked: u64,
+    upgrades: &mut u32,
+) -> Result<(), Report> {
+    let database = Connection::open_in_memory().map_err(|error| broken(&error))?;
+    let table = SCHEMA.lines().find(|line| line.contains("TABLE scripts"));
+    database
+        .execute_batch(table.unwrap_or_default())
+        .map_err(|error| broken(&error))?;
+    let requests = &call.script.requests;
+    let mut interpreter = Interpreter {
+        database: &database,
+        requests,
+        states: vec![json!([])],
+        locked,
+        upgrades: 0,
+    };
+    for (place, request) in requests.iter().enumerate() {
+        let expected = match interpreter.request(request) {
+            Ok(response) => json!({"type": "ok", "response": response}),
+            Err(error) => json!({"type": "error", "error": error}),
         };
-        let number = encode(ValueRef::Integer(call.number().into()));
-        let own =
-            left.map(|rows| Value::from_iter(rows.iter().filter(|it| it[0] == number).cloned()));
-        if let Some(own) = own.filter(|own| !allowed.iter().any(|it| agrees(own, it))) {
-            let reason = "a script has left rows that its response does not allow".to_owned();
-            return Err(differs(call, reason, &own, &allowed.into()));
+        *upgrades = interpreter.upgrades.max(*upgrades);
+        let got = &call.script.results[place];
+        if call.error.is_none() && !agrees(got, &expected) {
+            let reason = format!("a plain SQLite gives another result for request {place}");
+            return Err(differs(call, reason, got, &expected));
         }
+    }
+    let states = interpreter.states;
+    let allowed = match &call.error {
+        None => &states[states.len() - 1..],
+        Some(error) if error.code == PARTLY_COMMITTED => partly(&states, &error.message),
+        Some(error) if error.is_open() => &states[..],
+        Some(_) => &states[..1],
+    };
+    let number = encode(ValueRef::Integer(call.number().into()));
+    let own = left.map(|rows| Value::from_iter(rows.iter().filter(|it| it[0] == number).cloned()));
+    if let Some(own) = own.filter(|own| !allowed.iter().any(|it| agrees(own, it))) {
+        let reason = "a script has left rows that its response does not allow".to_owned();
+        return Err(differs(call, reason, &own, &allowed.into()));
     }
     Ok(())
 }
@@ -85,6 +113,7 @@ fn agrees(got: &Value, expected: &Value) -> bool {
         (Value::Array(got), Value::Array(all)) => {
             got.len() == all.len() && got.iter().zip(all).all(|(got, it)| agrees(got, it))
         }
+        _ if got == "SQLITE_BUSY_SNAPSHOT" => expected == "SQLITE_BUSY",
         _ => {
             got == expected && got.as_f64().map(f64::to_bits) == expected.as_f64().map(f64::to_bits)
         }
@@ -97,6 +126,8 @@ struct Interpreter<'a> {
     requests: &'a [Value],
     /// The rows at first, and after each transaction.
     states: Vec<Value>,
+    locked: u64,
+    upgrades: u32,
 }
 
 impl Interpreter<'_> {
@@ -157,6 +188,16 @@ impl Interpreter<'_> {
         let stored = statement["sql_id"].as_u64();
         if stored.is_some_and(|id| self.requests[id as usize]["type"] != "store_sql") {
             return Err(json!({"code": "BAD_REQUEST"}));
+        }
+        let sql = text(&stored.map_or(statement, |id| &self.requests[id as usize])["sql"]);
+        if self.database.transaction_state(Some(MAIN_DB)) == Ok(TransactionState::Read)
+            && !sql.contains("TEMP")
+            && self.database.prepare(sql).is_ok_and(|it| !it.readonly())
+        {
+            self.upgrades += 1;
+            if self.locked >> (self.upgrades - 1) & 1 == 1 {
+                return Err(json!({"code": "SQLITE_BUSY"}));
+            }
         }
         let result = self.run(statement);
         if self.database.is_autocommit()

@@ -32,7 +32,7 @@ impl Record {
             return Err(Report::fail(reason));
         }
         self.calls.iter().try_for_each(|call| errors(self, call))?;
-        interpreter::compare(&self.calls)?;
+        interpreter::compare(self)?;
         let audit = self.calls.iter().rfind(|it| it.is("audit"));
         let rows = audit
             .filter(|it| it.error.is_none())

@@ -77,7 +77,7 @@ pub(super) struct Call {
     pub(super) takes_turn: bool,
     /// Whether it reads before it takes the turn.
     pub(super) upgrades: bool,
-    /// Whether a node may believe that it commits something.
+    /// Whether its text leaves open that it commits something.
     pub(super) may_commit: bool,
     /// Whether its client has lost or left the stream, perhaps inside a transaction.
     pub(super) is_lost: bool,

@@ -121,7 +121,7 @@ impl Port {
 pub(super) fn is_urgent(baton: &[u8]) -> bool {
     matches!(
         holding(baton),
-        Some(Holding::Snapshot | Holding::Turn | Holding::Cursor)
+        Some(Holding::Snapshot | Holding::Turn | Holding::Cursor | Holding::Query)
     )
 }
 
