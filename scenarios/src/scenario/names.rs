@@ -22,7 +22,7 @@ pub const OTHER_COUNTS: &str = "branched calls-held cut-bridge cut-groups cut-on
     sql-script-rows sql-partly-committed sql-sqlite-full \
     sql-already-committed sql-audit sql-create sql-drop sql-given-up sql-no-response sql-not-sent \
     sql-outcome sql-outcome-unknown sql-read sql-sqlite-constraint sql-stale-read sql-stale-txn \
-    sql-stream-expired sql-transfer sql-txn sql-unauthorized sql-unavailable sql-use sql-withdrawn";
+    sql-stream-expired sql-token sql-transfer sql-txn sql-unauthorized sql-unavailable sql-use sql-withdrawn";
 
 /// Checks the name of a count.
 ///

@@ -125,7 +125,10 @@ fn line(call: &Call) -> String {
 fn errors(record: &Record, call: &Call) -> Result<(), Report> {
     let Some(Error { code, message }) = &call.error else {
         return match call.is("use-dropped") {
-            true => Err(blame(call, "the token of a dropped database works")),
+            true => Err(blame(
+                call,
+                "a replaced token works, or that of a dropped database",
+            )),
             false => Ok(()),
         };
     };

@@ -64,8 +64,12 @@ impl Visit {
         let (name, token) = self.take_tenant()?;
         let token = if let Some(token) = token {
             self.query("use", &name, &token, "SELECT 1").await;
+            let new = self.manage("token", SqlTask::Token, &name).await?;
+            // A write passes no read index first.
+            self.query("use-dropped", &name, &token, "INSERT INTO first VALUES (1)")
+                .await;
             self.manage("drop", SqlTask::Remove, &name).await?;
-            self.query("use-dropped", &name, &token, "SELECT 1").await;
+            self.query("use-dropped", &name, &new, "SELECT 1").await;
             None
         } else {
             let token = self.manage("create", SqlTask::Create, &name).await?;
@@ -97,6 +101,7 @@ impl Visit {
         let request = ManageSqlRequest {
             task: task.into(),
             database: name.to_owned(),
+            token: quorate::sql::store::FIRST_TOKEN.to_owned(),
             ..ManageSqlRequest::default()
         };
         let result = match runtime::timeout(TIMEOUT, node.manage_sql(request)).await {
