@@ -49,18 +49,20 @@ const MANY: &str = "SQL, 64 writers: transactions/s";
 const LOCKED: &str = "SQL, 64 writers: times \"locked\"";
 const LOG: &str = "SQL, small insert: bytes of log, without padding";
 const WRITTEN: &str = "SQL, small insert: bytes written, all nodes";
+const SELECTED: &str = "SQL, bytes of a put: with a SELECT after it to without";
 const MEMORY: &str = "SQL, large database: memory per node, MB";
 const UPKEEP: &str = "SQL, index, DELETE and VACUUM of 500 MB: peak memory, MB";
 const PUT_ALONE: &str = "SQL, p99 of a put: without SQL, ms";
 const PUT_BESIDE: &str = "SQL, p99 of a put: beside 64 writers, ms";
 const PUT_TIMES: &str = "SQL, p99 of a put: beside to without";
 
-const FIGURES: [(&str, Target, usize); 10] = [
-    (ONE, Target::AtLeastTimes(1.2), 0),
-    (MANY, Target::AtLeastTimes(10.0), 0),
+const FIGURES: [(&str, Target, usize); 11] = [
+    (ONE, Target::AtLeastTimes(1.3), 0),
+    (MANY, Target::AtLeastTimes(12.0), 0),
     (LOCKED, Target::AtMost(0.0), 0),
     (LOG, Target::AtMostTimes(0.1), 0),
-    (WRITTEN, Target::None, 0),
+    (WRITTEN, Target::AtMostTimes(1.0), 0),
+    (SELECTED, Target::AtMost(1.1), 2),
     (MEMORY, Target::AtMost(100.0), 0),
     (UPKEEP, Target::AtMost(100.0), 0),
     (PUT_ALONE, Target::None, 2),
@@ -169,6 +171,22 @@ impl Cluster {
             let cost = Cost::between(&before, &self.usage()?, 1, 1.0);
             figures.add(ONE, load.committed / load.seconds);
             figures.add(WRITTEN, cost.written_bytes as f64 / load.committed);
+        }
+        if let Self::Ours(ours) = self
+            && wanted.has(SELECTED)
+        {
+            let (mut bytes, mut port) = ([0.0; 2], ours.connect_for_keys().await?);
+            // The kinds take turns, because the log fills its next segment now and then.
+            for selects in [0, 1, 1, 0] {
+                let before = self.usage()?;
+                for _ in 0..4 * COUNTED_INSERTS {
+                    ours::put(&mut port).await?;
+                    client.repeat("SELECT 1", selects).await?;
+                }
+                bytes[selects as usize] +=
+                    Cost::between(&before, &self.usage()?, 1, 1.0).written_bytes as f64;
+            }
+            figures.add(SELECTED, bytes[1] / bytes[0]);
         }
         if wanted.has(MANY) || wanted.has(LOCKED) {
             let load = self.write(64, duration).await?;

@@ -44,6 +44,13 @@ impl Cluster {
         used_bytes(&self.leader_directory, |name| name.ends_with(".wal"), 4096)
     }
 
+    /// Connects to the leader's client port.
+    pub(super) async fn connect_for_keys(&self) -> io::Result<BufReader<TcpStream>> {
+        let endpoint = self.nodes.place(self.leader).client.to_string();
+        let port = endpoint.rsplit(':').next().unwrap_or_default();
+        connect(port.parse().map_err(io::Error::other)?).await
+    }
+
     /// Connects to the leader, as the clients of dqlite do.
     pub(super) async fn connect(&self) -> io::Result<Client> {
         let token = &self.token;
@@ -84,6 +91,20 @@ impl Client {
             _ => Err(io::Error::other(reply)),
         }
     }
+}
+
+/// Writes a small key through the JSON gateway.
+pub(super) async fn put(port: &mut BufReader<TcpStream>) -> io::Result<()> {
+    let reply = call(
+        port,
+        "POST /v3/kv/put HTTP/1.1\r\n",
+        r#"{"key":"a2V5","value":"dmFsdWU="}"#,
+    )
+    .await?;
+    reply
+        .contains("revision")
+        .then_some(())
+        .ok_or_else(|| io::Error::other(reply))
 }
 
 /// Sends a request of HTTP/1.1 that begins with `head`, and returns the body of the response.
