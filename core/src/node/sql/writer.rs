@@ -11,6 +11,7 @@
 //! the change that names an old version.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -28,6 +29,10 @@ const GROUP_BYTES: u64 = 1 << 20;
 
 /// Up to this many bytes of pages are compared on the thread that runs the node.
 const BRIEF_BYTES: u64 = 32 << 10;
+
+/// A group of several commits stays open for so long if so many writers wait. An entry costs all
+/// nodes far more than a transaction. PostgreSQL has `commit_delay` and `commit_siblings` for this.
+const GATHERING: (Duration, usize) = (Duration::from_millis(2), 4);
 
 type Outcome = Option<Result<(), SqlError>>;
 
@@ -63,6 +68,9 @@ struct Group {
     id: u64,
     layer: Arc<Layer>,
     outcome: watch::Sender<Outcome>,
+    commits: usize,
+    /// Whether it takes further commits although it is the next to be proposed.
+    is_gathering: bool,
 }
 
 /// Waits for the outcome of a group.
@@ -105,6 +113,8 @@ impl Group {
             id: runtime::random(),
             layer: Arc::new(layer),
             outcome: watch::channel(None).0,
+            commits: 1,
+            is_gathering: false,
         }
     }
 
@@ -253,26 +263,41 @@ impl Writer {
                 true => self.view().await.ok(),
                 false => None,
             };
-            let mut queue = self.queue.lock();
-            // The waiting group fits only if no other change has followed this one.
-            queue.view = after.filter(|after| after.database().change_id == id);
-            if let Some(landed) = queue.flying.take() {
-                landed.end(outcome);
-            }
-            if let Some(after) = &queue.view {
-                queue.version = after.database().version;
-            } else {
-                queue.lineage += 1;
-                if let Some(waiting) = queue.waiting.take() {
-                    waiting.end(Err(not_committed()));
+            let gathers = {
+                let mut guard = self.queue.lock();
+                let queue = &mut *guard;
+                // The waiting group fits only if no other change has followed this one.
+                queue.view = after.filter(|after| after.database().change_id == id);
+                if let Some(landed) = queue.flying.take() {
+                    landed.end(outcome);
                 }
-            }
-            queue.flying = queue.waiting.take();
-            queue.release_view();
-            let (Some(below), Some(next)) = (&queue.view, &queue.flying) else {
-                return;
+                if let Some(after) = &queue.view {
+                    queue.version = after.database().version;
+                } else {
+                    queue.lineage += 1;
+                    if let Some(waiting) = queue.waiting.take() {
+                        waiting.end(Err(not_committed()));
+                    }
+                }
+                queue.flying = queue.waiting.take();
+                queue.release_view();
+                let (Some(below), Some(next)) = (&queue.view, &mut queue.flying) else {
+                    return;
+                };
+                (view, id) = (Arc::clone(below), next.id);
+                // Each writer that waits for the turn has a reference to the lock.
+                next.is_gathering = next.commits > 1 && Arc::strong_count(&self.turn) > GATHERING.1;
+                next.is_gathering
             };
-            (view, id, layer) = (Arc::clone(below), next.id, Arc::clone(&next.layer));
+            if gathers {
+                runtime::sleep(GATHERING.0).await;
+            }
+            let mut queue = self.queue.lock();
+            let next = queue
+                .flying
+                .as_mut()
+                .expect("only this task ends the group");
+            (layer, next.is_gathering) = (Arc::clone(&next.layer), false);
         }
     }
 
@@ -321,9 +346,16 @@ impl Turn {
         let mut queue = self.writer.queue.lock();
         let view = queue.view.clone().filter(|_| queue.lineage == self.lineage);
         let view = view.ok_or_else(not_committed)?;
-        if let Some(waiting) = &mut queue.waiting {
-            Arc::make_mut(&mut waiting.layer).absorb(layer);
-            return Ok(waiting.ticket());
+        let Queue {
+            waiting, flying, ..
+        } = &mut *queue;
+        let gathering = flying
+            .as_mut()
+            .filter(|it| it.is_gathering && it.layer.bytes() <= GROUP_BYTES);
+        if let Some(group) = waiting.as_mut().or(gathering) {
+            Arc::make_mut(&mut group.layer).absorb(layer);
+            group.commits += 1;
+            return Ok(group.ticket());
         }
         let group = Group::new(layer);
         let ticket = group.ticket();
