@@ -19,7 +19,7 @@ pub const OTHER_COUNTS: &str = "branched calls-held cut-bridge cut-groups cut-on
     power-lost recovered restored role-changed stolen-key-tried stranger-comes triggered \
     minority-asked returned-quietly void-certificate-refused \
     void-line-refused wipe aged-running aged-sql aged-switched-off histories sql-long sql-script \
-    sql-script-rows sql-partly-committed sql-sqlite-full \
+    sql-script-rows sql-partly-committed sql-sqlite-full sql-sqlite-busy sql-sqlite-busy-snapshot \
     sql-already-committed sql-audit sql-create sql-drop sql-given-up sql-no-response sql-not-sent \
     sql-outcome sql-outcome-unknown sql-read sql-sqlite-constraint sql-stale-read sql-stale-txn \
     sql-stream-expired sql-token sql-transfer sql-txn sql-unauthorized sql-unavailable sql-use sql-withdrawn";

@@ -99,7 +99,7 @@ impl Credit {
     }
 
     /// Waits until all members have room for `part`. If its database grows, all databases together
-    /// will have `grown` bytes.
+    /// count as `grown` bytes.
     ///
     /// # Errors
     /// `SQLITE_FULL` when a member has no room and gains none.

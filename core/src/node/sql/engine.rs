@@ -21,6 +21,8 @@ use crate::transport::{Holder, Pool};
 const STATEMENTS: usize = 4;
 /// The pool of memory for large results and paused statements, in largest responses.
 const RESPONSES: usize = 8;
+/// A database is small while it has this fraction of the limit for all of them.
+const SMALL_FRACTION: u64 = 16;
 
 /// The code of the only error after which a transaction may have committed.
 pub(super) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
@@ -153,14 +155,16 @@ impl Engine {
                     it.pages
                 }
             };
-            grown = Some(
-                self.databases()
-                    .await?
-                    .iter()
-                    .map(pages)
-                    .map(store::stored_bytes)
-                    .sum(),
-            );
+            let all: u64 = self
+                .databases()
+                .await?
+                .iter()
+                .map(pages)
+                .map(store::stored_bytes)
+                .sum();
+            // Small databases may exceed the limit by half, so that no large one takes all room.
+            grown =
+                Some((store::stored_bytes(part.pages) * SMALL_FRACTION).clamp(all / 3 * 2, all));
         }
         let spent = self.credit.spend(part, grown).await;
         if spent.is_err() && part.part > 0 {

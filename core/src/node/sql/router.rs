@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use super::baton::Holding;
 use super::engine::OUTCOME_UNKNOWN;
-use super::service::{SqlService, refusal, sized};
+use super::service::{SqlService, read_call, refusal, sized};
 use crate::node::discovery::leader::Decider;
 use crate::proto::admin::{SqlReply, SqlRequest};
 use crate::raft::rpc::peers::with_timeout;
 use crate::runtime;
 use crate::sql::SqlError;
-use crate::sql::hrana::Call;
 use crate::transport::was_not_sent;
 
 /// The status of HTTP for `UNAVAILABLE`.
@@ -41,7 +40,7 @@ impl Stakes {
         let (body, may_write) = (request.body.clone(), !request.stale);
         let judge = move || {
             // A newer leader may understand what this node does not.
-            let Ok(call) = serde_json::from_slice::<Call>(&body) else {
+            let Ok(call) = read_call(&body) else {
                 return Self {
                     may_commit: may_write,
                     is_bound: true,

@@ -264,7 +264,7 @@ impl SqlService {
 
     async fn parse(&self, request: &SqlRequest, name: &str) -> Result<Call, SqlError> {
         let body = request.body.clone();
-        let parse = move || serde_json::from_slice(&body);
+        let parse = move || read_call(&body);
         let parsed = match request.body.len() {
             _ if !request.rest.is_empty() => Ok(Call::default()),
             ..=BRIEF_BYTES => parse(),
@@ -358,6 +358,26 @@ impl SqlService {
     }
 }
 
+/// Parses a body. The parser keeps a tree of each request, also of its unknown fields. So a body may
+/// have no more arrays and objects than the densest real one.
+pub(super) fn read_call(body: &[u8]) -> serde_json::Result<Call> {
+    let (mut containers, mut is_quoted, mut bytes) = (0, false, body.iter());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            b'[' | b'{' if !is_quoted => containers += 1,
+            _ => {}
+        }
+    }
+    match containers > REQUEST_BYTES / 10 {
+        true => Err(serde::de::Error::custom(
+            "the request has too many arrays and objects",
+        )),
+        false => serde_json::from_slice(body),
+    }
+}
+
 /// What `caller` may do in `database`, if anything.
 pub(super) fn access(database: &SqlDatabase, caller: &Caller) -> Option<Mode> {
     match caller {
@@ -390,5 +410,17 @@ pub(super) async fn sized<T: Send + 'static>(
     match bytes {
         ..=BRIEF_BYTES => job(),
         _ => runtime::blocking(job).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_brackets_are_refused_only_outside_texts() {
+        let brackets = "[],".repeat(REQUEST_BYTES / 4);
+        assert!(read_call(format!(r#"{{"x": "\"{brackets}"}}"#).as_bytes()).is_ok());
+        assert!(read_call(format!(r#"{{"x": ["\\", {brackets}0]}}"#).as_bytes()).is_err());
     }
 }
