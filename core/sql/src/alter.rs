@@ -19,6 +19,12 @@ const LAYOUT: &str = "SELECT sql, json_array(
         FROM pragma_index_list(?1) AS list, pragma_index_xinfo(list.name))
     ) FROM sqlite_schema WHERE name = ?1";
 
+/// Counts the rows without a parent, in the table `?1` and in its children.
+const ORPHANS: &str =
+    "SELECT coalesce(sum((SELECT count(*) FROM pragma_foreign_key_check(name, 'main'))), 0)
+    FROM main.sqlite_schema WHERE type = 'table' AND (name = ?1 OR EXISTS
+        (SELECT 1 FROM pragma_foreign_key_list(name, 'main') WHERE [table] = ?1 COLLATE NOCASE))";
+
 /// One such statement.
 pub(crate) struct AlterColumn<'a> {
     table: String,
@@ -52,11 +58,12 @@ impl<'a> AlterColumn<'a> {
         })
     }
 
-    /// Changes the column. The caller turns triggers off, and rolls back after an error. `store`
-    /// replaces the text of the table of a name.
+    /// Changes the column. The caller turns triggers and the actions of foreign keys off, and rolls
+    /// back after an error. `store` replaces the text of the table of a name.
     pub(crate) fn run(
         &self,
         connection: &Connection,
+        checks_keys: bool,
         store: impl FnOnce(&str, &str) -> rusqlite::Result<()>,
     ) -> Result<(), SqlError> {
         let find = "SELECT name, sql FROM main.sqlite_schema
@@ -80,10 +87,22 @@ impl<'a> AlterColumn<'a> {
         }
         let (table, column) = (quoted(&name), quoted(&self.column));
         let rewrite = format!("UPDATE OR ABORT main.{table} SET {column} = {column}");
+        let orphans = || {
+            checks_keys
+                .then(|| connection.query_row(ORPHANS, [&name], |row| row.get::<_, i64>(0)))
+                .transpose()
+        };
+        let before = orphans()?;
         // A row from before `ADD COLUMN` lacks the value, and would take on the new default.
         connection.execute_batch(&rewrite)?;
         store(&name, &new)?;
         connection.execute_batch(&format!("REINDEX main.{table}; {rewrite}"))?;
+        if orphans()? > before {
+            return Err(SqlError::new(
+                "SQLITE_CONSTRAINT",
+                "FOREIGN KEY constraint failed",
+            ));
+        }
         let check = format!("PRAGMA main.integrity_check({table})");
         match connection.query_row(&check, [], |row| row.get::<_, String>(0))? {
             finding if finding == "ok" => Ok(()),

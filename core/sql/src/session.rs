@@ -218,7 +218,10 @@ impl Session {
     /// # Errors
     /// When the base cannot be read. The error is fatal.
     pub fn portable(&self) -> Result<Option<Portable>, SqlError> {
-        if self.hooks.is_touched.swap(false, Ordering::Relaxed) {
+        // These queries would reset `defer_foreign_keys`, which marks the session.
+        if self.hooks.is_touched.swap(false, Ordering::Relaxed)
+            && !self.hooks.is_marked.load(Ordering::Relaxed)
+        {
             let has_tables = self.own(|own| {
                 self.carrier.read_settings(own)?;
                 own.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])
@@ -422,9 +425,16 @@ own.execute_batch("PRAGMA writable_schema = OFF")?;
 read_schema(own)
         }))
             };
+        let has_keys = self
+            .connection
+            .db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY)?;
         let frame = |sql: &str, has_triggers| {
             let done = self.trusted(|own| {
                 own.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, has_triggers)?;
+                own.set_db_config(
+                    DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY,
+                    has_triggers && has_keys,
+                )?;
                 own.execute_batch(sql)
             });
             done.map_err(|error| SqlError::from(error).into_fatal())
@@ -434,7 +444,7 @@ read_schema(own)
             false => "ROLLBACK TO altered; RELEASE altered; PRAGMA writable_schema = OFF",
         };
         frame("SAVEPOINT altered", false)?;
-        match change.run(&self.connection, store) {
+        match change.run(&self.connection, has_keys, store) {
             Ok(()) => frame("RELEASE altered", true).map(|()| Rows::default()),
             Err(error) if error.is_fatal || frame(undo, true).is_err() => Err(error.into_fatal()),
             Err(error) => Err(error),

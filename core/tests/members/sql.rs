@@ -160,7 +160,7 @@ fn writers_at_all_nodes_wait_their_turn_and_a_commit_survives_the_leader() {
 
 #[test]
 fn a_reader_lets_a_writer_pass_and_then_cannot_write() {
-    let (_world, [port], token) = shop::<1>(&["--sql-idle-ms=60000"]);
+    let (world, [port], token) = shop::<1>(&["--sql-idle-ms=60000"]);
     let run = |last: &Value, sql: &[&str]| pipeline(port, &token, &last["baton"], sql);
     let code = |reply: &Value| reply["results"][0]["error"]["code"].clone();
     let (read, add) = (
@@ -172,6 +172,13 @@ fn a_reader_lets_a_writer_pass_and_then_cannot_write() {
     let writer = run(&Value::Null, &["BEGIN", read, add]);
     let reader = run(&reader, &[add]);
     assert_eq!(code(&reader), "SQLITE_BUSY");
+    let guest = world
+        .ask("a", &["sql", "token", "shop", "guest", "--read-only"])
+        .done();
+    assert_eq!(
+        pipeline(port, &bearer(&guest), &writer["baton"], &[add])["code"],
+        "STREAM_EXPIRED"
+    );
     run(&writer, &["COMMIT"]);
     let reader = run(&reader, &[add, read]);
     assert_eq!(code(&reader), "SQLITE_BUSY_SNAPSHOT");

@@ -289,6 +289,7 @@ fn cluster_with_a_slow_leader_goes_on_writing<E: Engine>() {
 }
 
 /// Only a follower's disk is small. SQL is refused, can still delete, and has room again then.
+#[expect(clippy::unwrap_used, reason = "the function is a test")]
 fn sql_leaves_room_for_the_keys_on_the_smallest_disk<E: Engine>() {
     let options = Options {
         sql: true,

@@ -400,3 +400,22 @@ fn an_interrupt_ends_a_statement_that_has_not_begun() {
         "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n";
     run(&mut session, endless).unwrap_err();
 }
+
+#[test]
+fn a_changed_parent_key_neither_changes_nor_orphans_its_children() {
+    let mut session = session(Limits::default(), Mode::Write);
+    let schema = "CREATE TABLE p (k TEXT COLLATE NOCASE UNIQUE); CREATE TABLE c (k REFERENCES p (k) ON UPDATE SET NULL);
+        INSERT INTO p VALUES ('01'), ('a'); INSERT INTO c VALUES ('01'), ('A')";
+    run(&mut session, schema).unwrap();
+    let refused = run(
+        &mut session,
+        "ALTER TABLE p ALTER COLUMN k TO k TEXT UNIQUE",
+    );
+    assert_eq!(refused.unwrap_err().code, "SQLITE_CONSTRAINT");
+    let changed = "ALTER TABLE p ALTER COLUMN k TO k INT COLLATE NOCASE UNIQUE; SELECT * FROM c, pragma_foreign_keys";
+    assert_eq!(run(&mut session, changed).unwrap(), "01 1 A 1");
+
+    run(&mut session, "PRAGMA defer_foreign_keys = 1").unwrap();
+    assert_eq!(session.portable(), Ok(None));
+    run(&mut session, "BEGIN; INSERT INTO c VALUES ('later')").unwrap();
+}

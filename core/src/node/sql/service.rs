@@ -204,7 +204,9 @@ impl SqlService {
         // The view is dropped before any wait, because it keeps old pages.
         let (seen, mode) = opened.map(|(view, mode)| (view.database().clone(), mode))?;
         let call = self.parse(request, &seen.name).await?;
-        let mut stream = self.stream(request, call.baton.as_deref(), &seen).await?;
+        let mut stream = self
+            .stream(request, call.baton.as_deref(), &seen, mode)
+            .await?;
         let _newcomer = match stream.holding() {
             // The port's check of a token must not wait behind writers.
             None if call.requests.is_empty() && call.batch.is_none() => None,
@@ -279,8 +281,11 @@ impl SqlService {
         request: &SqlRequest,
         baton: Option<&str>,
         database: &SqlDatabase,
+        mode: Mode,
     ) -> Result<Stream, SqlError> {
-        let is_ours = |stream: &Stream| stream.writer.database_id == database.id;
+        let is_ours = |stream: &Stream| {
+            stream.writer.database_id == database.id && (mode == Mode::Write || !stream.has_turn())
+        };
         let new = |traveller| Stream::new(self.writer(database), traveller, request.stale);
         let mut stream = match baton {
             _ if !request.rest.is_empty() => self

@@ -31,7 +31,7 @@ const GROUP_BYTES: u64 = 1 << 20;
 const BRIEF_BYTES: u64 = 32 << 10;
 
 /// A group of several commits stays open for so long if so many writers wait. An entry costs all
-/// nodes far more than a transaction. PostgreSQL has `commit_delay` and `commit_siblings` for this.
+/// nodes far more than a transaction. Postgres has `commit_delay` and `commit_siblings` for this.
 const GATHERING: (Duration, usize) = (Duration::from_millis(2), 4);
 
 type Outcome = Option<Result<(), SqlError>>;
