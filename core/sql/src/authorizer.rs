@@ -133,6 +133,12 @@ pub(crate) fn changes_statistics(context: &AuthContext<'_>) -> bool {
         if table_name == "sqlite_stat1")
 }
 
+/// Whether this adds to a schema, or changes it.
+pub(crate) fn changes_schema(context: &AuthContext<'_>) -> bool {
+    matches!(context.action, AuthAction::Insert { table_name } | AuthAction::Update { table_name, .. }
+        if ["sqlite_master", "sqlite_temp_master"].contains(&table_name))
+}
+
 /// Whether a statement renames a table to our own. SQLite tells the authorizer no new name.
 pub(crate) fn takes_own_name(sql: &str) -> bool {
     let mut words = script::names(sql).map(|it| it.0.to_ascii_lowercase());

@@ -144,6 +144,7 @@ fn check(pages: Arc<dyn Pages>, mut limits: Limits) -> Result<(), SqlError> {
     Session::check_schema(Arc::clone(&pages), None)?;
     let mut session = Session::open(Arc::clone(&pages), limits)?;
     session.begin(pages, Mode::Read);
+    session.check_shadow_tables("main")?;
     let mut texts = |sql: &str| -> Result<Vec<String>, SqlError> {
         let mut room = 16 << 20;
         let result = session.run(sql, &Statement::default(), &mut room)?;

@@ -20,6 +20,7 @@
 //! | `authorizer`, `limits` | what a client may do, and how much |
 //! | `connection` | keeps a statement between two of its rows |
 //! | `portable` | the state of a connection that travels with its client |
+//! | `shadow_tables` | keeps a client's schema away from the tables of FTS5 and R*Tree |
 //! | `heap` | bounds the memory of a session |
 //! | `interrupt`, `program`, `full_text` | end a statement wherever it is |
 //! | `functions`, `scalar` | replace the functions of SQLite that no interrupt would end |
@@ -55,6 +56,7 @@ mod scalar;
 mod scratch;
 pub mod script;
 mod session;
+mod shadow_tables;
 mod spill;
 pub mod store;
 mod sweep;

@@ -30,7 +30,7 @@ use crate::portable::{Carrier, Portable};
 use crate::scratch::Share;
 use crate::script::Intent;
 use crate::vfs::OverlayVfs;
-use crate::{authorizer, full_text, functions, program, script};
+use crate::{authorizer, full_text, functions, program, script, shadow_tables};
 
 /// SQLite reports its progress after this many steps.
 const STEPS_PER_REPORT: u16 = 1000;
@@ -82,6 +82,8 @@ struct Hooks {
     is_marked: AtomicBool,
     /// Set when the transaction may have changed the statistics.
     has_statistics: AtomicBool,
+    /// Set when a statement may have changed the schema.
+    has_new_schema: AtomicBool,
 }
 
 /// A connection of SQLite on an overlay.
@@ -185,6 +187,9 @@ impl Session {
             if !heap::has_stack() || interrupt::is_set() {
                 return Authorization::Deny;
             }
+            hooks
+                .has_new_schema
+                .fetch_or(authorizer::changes_schema(&context), Ordering::Relaxed);
             // A trigger or a view is the client's, also inside a statement of our own.
             let is_own = hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none();
             let verdict = authorizer::judge(&context, is_own);
@@ -360,6 +365,34 @@ impl Session {
         floor: usize,
     ) -> Result<Rows, SqlError> {
         self.follow_schema()?;
+        let result = self.dispatch(sql, statement, room, floor);
+        if self.hooks.has_new_schema.swap(false, Ordering::Relaxed) && result.is_ok() {
+            self.check_shadow_tables("temp")?;
+            if self.check_writable().is_ok() {
+                self.check_shadow_tables("main")?;
+            }
+        }
+        result
+    }
+
+    /// Fails for good if the client's tables in `schema` are tied to those of a module.
+    pub(crate) fn check_shadow_tables(&self, schema: &str) -> Result<(), SqlError> {
+        let found = self.own(|own| shadow_tables::first_entangled(own, schema))?;
+        found.map_or(Ok(()), |name| {
+            let why = format!(
+                "{name} belongs to a virtual table, and allows no foreign key, index or trigger"
+            );
+            Err(SqlError::fatal("REFUSED", why))
+        })
+    }
+
+    fn dispatch(
+        &self,
+        sql: &str,
+        statement: &Statement,
+        room: &mut usize,
+        floor: usize,
+    ) -> Result<Rows, SqlError> {
         if script::is_vacuum(sql) {
             return self.checked(|| self.vacuum());
         }

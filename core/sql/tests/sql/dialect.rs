@@ -209,3 +209,24 @@ fn integrity_check_sees_the_full_text_index_of_another_session() {
         replica.commit("INSERT INTO f VALUES ('word')");
     }
 }
+
+/// With the first of these, `secure-delete` and an `UPDATE` of `f` crash SQLite 3.55.
+#[test]
+fn nothing_can_be_tied_to_the_tables_of_a_module() {
+    let replica = Replica::in_memory();
+    replica.commit("CREATE VIRTUAL TABLE f USING fts5(x); CREATE TABLE t (a REFERENCES g_data, b REFERENCES r_node)");
+    for sql in [
+        "CREATE TABLE h (a, b, FOREIGN KEY (a, b) REFERENCES F_IDX)",
+        "BEGIN; CREATE VIRTUAL TABLE temp.e USING fts5(x); CREATE TEMP TABLE h (a REFERENCES e_data)",
+        "CREATE VIRTUAL TABLE g USING FTS5(x)",
+        "CREATE VIRTUAL TABLE r USING rtree_i32(id, a, b)",
+        "ALTER TABLE f RENAME TO g",
+        "ALTER TABLE t ADD c REFERENCES f_data",
+        "ALTER TABLE t ALTER COLUMN a TO a REFERENCES f_data",
+    ] {
+        let error = run(&mut writer(&replica), sql).unwrap_err();
+        assert_eq!((error.code, error.is_fatal), ("REFUSED", true), "{sql}");
+    }
+    run(&mut writer(&replica), "CREATE INDEX i ON f_idx (abs(pgno))").unwrap_err();
+    replica.commit("CREATE TABLE f_node (a PRIMARY KEY REFERENCES f_node)");
+}

@@ -40,6 +40,8 @@ pub(super) struct Engine {
     slots: Pool,
     /// One further thread for each database, so that its writer waits for no reader.
     writer_slots: Pool,
+    /// Each database writes one large response at a time.
+    pub(super) encoders: Pool,
 }
 
 impl Engine {
@@ -55,6 +57,7 @@ impl Engine {
             results: Pool::new(RESPONSES * largest, 2 * largest),
             slots: Pool::new(STATEMENTS, 1),
             writer_slots: Pool::new(0, 1),
+            encoders: Pool::new(0, 1),
         }
     }
 
@@ -116,6 +119,8 @@ impl Engine {
             &self.slots
         };
         let slot = slots.turn(database).await;
+        // Results must not come faster than they leave.
+        drop(self.encoders.turn(database).await);
         runtime::blocking(move || {
             let _slot = slot;
             job()

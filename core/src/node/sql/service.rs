@@ -243,13 +243,19 @@ impl SqlService {
             None => (Some(exchange.pipeline(call.requests).await?), Vec::new()),
         };
         let (bytes, is_closed) = exchange.end().await?;
+        let database = stream.writer.holder.clone();
         let (baton, rest) = self.release(stream, is_closed, request).await;
+        let encoder = match bytes {
+            ..=BRIEF_BYTES => None,
+            _ => Some(engine.encoders.turn(&database).await),
+        };
         let head = request.rest.is_empty().then_some(Reply {
             baton,
             base_url: None,
             results,
         });
         let encode = move || {
+            let _encoder = encoder;
             let mut body = Vec::with_capacity(bytes);
             head.iter().for_each(|head| add_line(&mut body, head));
             for entry in entries {
