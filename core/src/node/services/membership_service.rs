@@ -8,6 +8,7 @@ use crate::ids::NodeId;
 use crate::join::service::{Gate, decide_relayed};
 use crate::node::handle::NodeHandle;
 use crate::node::members::fencing;
+use crate::node::sql::Unsent;
 use crate::proto::admin::{
     ClientCertificate, ClientCertificateRequest, Done, RemoveNodeRequest, StatusReply,
     StatusRequest,
@@ -99,9 +100,12 @@ impl Service for MembershipService {
                     call.unary(|it| self.describe(from, it)).await
                 }
                 "/quorate.join.v1.Membership/Sql" => {
-                    let sql = &self.node.sql;
-                    call.unary(|it| async move { Ok(sql.serve(it).await) })
-                        .await
+                    let (sql, mut unsent) = (&self.node.sql, Unsent::default());
+                    let place = &mut unsent;
+                    let response = call
+                        .unary(|it| async move { Ok(sql.serve_member(it, place).await) })
+                        .await?;
+                    Ok(unsent.attach(response))
                 }
                 "/quorate.join.v1.Membership/Fence" => call.unary(|it| self.fence(from, it)).await,
                 "/quorate.join.v1.Membership/Probe" => call.unary(|it| self.probe(from, it)).await,

@@ -42,6 +42,8 @@ pub(super) struct Engine {
     writer_slots: Pool,
     /// Each database writes one large response at a time.
     pub(super) encoders: Pool,
+    /// The large responses that are on their way to other members.
+    pub(super) unsent: Pool,
 }
 
 impl Engine {
@@ -58,6 +60,7 @@ impl Engine {
             slots: Pool::new(STATEMENTS, 1),
             writer_slots: Pool::new(0, 1),
             encoders: Pool::new(0, 1),
+            unsent: Pool::new(0, RESPONSES / 2),
         }
     }
 
@@ -120,6 +123,7 @@ impl Engine {
         };
         let slot = slots.turn(database).await;
         // Results must not come faster than they leave.
+        drop(self.unsent.turn(database).await);
         drop(self.encoders.turn(database).await);
         runtime::blocking(move || {
             let _slot = slot;

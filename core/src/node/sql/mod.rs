@@ -5,6 +5,7 @@
 //! | `port/` | the SQL port: HTTP and WebSocket, and nothing but libSQL's protocol |
 //! | `router.rs` | finds the node that serves a request |
 //! | `service.rs` | checks a request's token, finds its stream, and keeps its deadline |
+//! | `unsent.rs` | counts large responses until they have left for another member |
 //! | `baton.rs` | the texts by which a client continues its stream |
 //! | `streams.rs` | the streams that wait for their client's next request |
 //! | `exchange.rs` | runs the statements of one request |
@@ -30,7 +31,9 @@ mod service;
 mod staged;
 mod streams;
 mod transaction;
+mod unsent;
 mod writer;
 
 pub(super) use port::SqlListener;
 pub(crate) use service::SqlService;
+pub(super) use unsent::Unsent;

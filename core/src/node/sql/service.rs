@@ -44,7 +44,7 @@ const PIECE_POLL: Duration = Duration::from_millis(2);
 /// The SQL databases of one node.
 pub(crate) struct SqlService {
     pub(super) node: Arc<NodeContext>,
-    engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
     streams: Arc<Streams>,
     newcomers: Pool,
     /// The batons of the streams that are making a piece of their cursor.
@@ -154,7 +154,7 @@ impl SqlService {
     }
 
     /// Serves a request on this node.
-    pub(crate) async fn serve(self: &Arc<Self>, request: SqlRequest) -> SqlReply {
+    pub(super) async fn serve(self: &Arc<Self>, request: SqlRequest) -> SqlReply {
         if !Holding::of(&request.rest).is_some_and(Holding::outlives_cursor) {
             return self.within_deadline(&request).await;
         }
@@ -369,8 +369,8 @@ impl SqlService {
     }
 }
 
-/// Parses a body. The parser keeps a tree of each request, also of its unknown fields. So a body may
-/// have no more arrays and objects than the densest real one.
+/// Parses a body. The parser keeps a tree of each request, also of its unknown fields. So a body
+/// may have no more arrays and objects than the densest real one.
 pub(super) fn read_call(body: &[u8]) -> serde_json::Result<Call> {
     let (mut containers, mut is_quoted, mut bytes) = (0, false, body.iter());
     while let Some(byte) = bytes.next() {
