@@ -210,6 +210,28 @@ fn a_connection_keeps_its_settings_and_counters_through_a_restart() {
     assert_eq!(seen(&Value::Null), "001");
 }
 
+/// The node cannot know whether another leader has added the row meanwhile.
+#[test]
+fn a_write_that_changes_nothing_needs_a_quorum() {
+    let (mut world, ports, token) = shop::<3>(&[]);
+    let status = world.status("a");
+    let leads = |name: &&str| node(&status, name)["id"] == status["leader"];
+    let port = ports[NAMES.iter().position(leads).unwrap()];
+    let delete = || {
+        pipeline(
+            port,
+            &token,
+            &Value::Null,
+            &["DELETE FROM counter WHERE n = 7"],
+        )
+    };
+    assert_eq!(delete()["results"][0]["type"], "ok");
+    for name in NAMES.into_iter().filter(|name| !leads(name)) {
+        world.kill(name);
+    }
+    assert_eq!(delete()["code"], "UNAVAILABLE");
+}
+
 #[test]
 fn a_token_opens_one_database_and_nothing_else() {
     let (world, [port], token) = shop::<1>(&[]);
