@@ -139,6 +139,14 @@ pub(crate) fn changes_schema(context: &AuthContext<'_>) -> bool {
         if ["sqlite_master", "sqlite_temp_master"].contains(&table_name))
 }
 
+/// Whether this creates a trigger. SQLite does not call each one in `temp` temporary.
+pub(crate) fn creates_trigger(context: &AuthContext<'_>) -> bool {
+    matches!(
+        context.action,
+        AuthAction::CreateTrigger { .. } | AuthAction::CreateTempTrigger { .. }
+    )
+}
+
 /// Whether a statement renames a table to our own. SQLite tells the authorizer no new name.
 pub(crate) fn takes_own_name(sql: &str) -> bool {
     let mut words = script::names(sql).map(|it| it.0.to_ascii_lowercase());

@@ -84,6 +84,8 @@ struct Hooks {
     has_statistics: AtomicBool,
     /// Set when a statement may have changed the schema.
     has_new_schema: AtomicBool,
+    /// Set when the session may have a temporary trigger.
+    has_trigger: AtomicBool,
 }
 
 /// A connection of SQLite on an overlay.
@@ -190,6 +192,9 @@ impl Session {
             hooks
                 .has_new_schema
                 .fetch_or(authorizer::changes_schema(&context), Ordering::Relaxed);
+            hooks
+                .has_trigger
+                .fetch_or(authorizer::creates_trigger(&context), Ordering::Relaxed);
             // A trigger or a view is the client's, also inside a statement of our own.
             let is_own = hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none();
             let verdict = authorizer::judge(&context, is_own);
@@ -365,6 +370,11 @@ impl Session {
         floor: usize,
     ) -> Result<Rows, SqlError> {
         self.follow_schema()?;
+        // Another session may have put a shadow table in the place of a temporary trigger's table.
+        let marks = [&self.hooks.has_trigger, &self.hooks.is_marked];
+        if marks.iter().all(|it| it.load(Ordering::Relaxed)) && self.check_writable().is_ok() {
+            self.check_shadow_tables("main")?;
+        }
         let result = self.dispatch(sql, statement, room, floor);
         if self.hooks.has_new_schema.swap(false, Ordering::Relaxed) && result.is_ok() {
             self.check_shadow_tables("temp")?;

@@ -21,7 +21,8 @@ pub(crate) fn first_entangled(
 ) -> rusqlite::Result<Option<String>> {
     let all = format!(
         "SELECT type = 'table', lower(tbl_name), iif(type = 'table' AND rootpage = 0, lower(sql), '')
-        FROM {schema}.sqlite_schema WHERE sql NOT NULL"
+        FROM {schema}.sqlite_schema WHERE sql NOT NULL
+        UNION ALL SELECT 0, lower(tbl_name), '' FROM temp.sqlite_schema WHERE type = 'trigger'"
     );
     let mut all = connection.prepare(&all)?;
     let all = all.query_map([], |row| <(bool, String, String)>::try_from(row))?;

@@ -230,3 +230,24 @@ fn nothing_can_be_tied_to_the_tables_of_a_module() {
     run(&mut writer(&replica), "CREATE INDEX i ON f_idx (abs(pgno))").unwrap_err();
     replica.commit("CREATE TABLE f_node (a PRIMARY KEY REFERENCES f_node)");
 }
+
+#[test]
+fn a_temporary_trigger_never_passes_to_the_table_of_a_module() {
+    for trigger in ["TEMP TRIGGER g", "TRIGGER temp.g"] {
+        let replica = Replica::in_memory();
+        replica.commit("CREATE TABLE f_data (a)");
+        let mut old = replica.session();
+        replica
+            .prepare(
+                &mut old,
+                &format!("CREATE {trigger} AFTER INSERT ON main.f_data BEGIN SELECT 1; END"),
+            )
+            .unwrap();
+        assert_eq!(old.portable(), Ok(None));
+        replica.commit("DROP TABLE f_data; CREATE VIRTUAL TABLE f USING fts5(x)");
+        let error = replica
+            .prepare(&mut old, "INSERT INTO f VALUES (1)")
+            .unwrap_err();
+        assert_eq!((error.code, error.is_fatal), ("REFUSED", true));
+    }
+}
