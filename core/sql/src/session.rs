@@ -385,7 +385,7 @@ impl Session {
         result
     }
 
-    /// Fails for good if the client's tables in `schema` are tied to those of a module.
+    /// Returns a fatal error if a shadow table in `schema` has a foreign key, index or trigger.
     pub(crate) fn check_shadow_tables(&self, schema: &str) -> Result<(), SqlError> {
         let found = self.own(|own| shadow_tables::first_entangled(own, schema))?;
         found.map_or(Ok(()), |name| {

@@ -33,7 +33,7 @@ const RETRY: Duration = Duration::from_millis(20);
 /// For so long the limit of a silent member still counts.
 const MEMORY: Duration = Duration::from_secs(60);
 /// A change is refused when a member has gained no room for so long.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const ROOM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A change of so many parts needs no room if its database does not grow. That is enough to drop a
 /// table of 2 GiB.
 const OVERDRAFT_PARTS: u32 = 4;
@@ -124,7 +124,7 @@ impl Credit {
                 let lack = space.stored.saturating_add(space.reusable / 2);
                 match best {
                     Some((least, since)) if lack >= least => {
-                        if runtime::now() - since >= PATIENCE {
+                        if runtime::now() - since >= ROOM_TIMEOUT {
                             return Err(self.refusal(node, space));
                         }
                     }

@@ -122,7 +122,7 @@ impl Engine {
             &self.slots
         };
         let slot = slots.turn(database).await;
-        // Results must not come faster than they leave.
+        // Backpressure: the job waits while the database's large responses are queued.
         drop(self.unsent.turn(database).await);
         drop(self.encoders.turn(database).await);
         runtime::blocking(move || {

@@ -37,7 +37,7 @@ const BRIEF_BYTES: usize = 32 << 10;
 /// The pool of requests that need a further session, and the minimum of a database.
 const NEWCOMERS: (usize, usize) = (256, 8);
 /// A person types slowly, so the shell may pause this many times as long as a program.
-const SHELL_PATIENCE: u32 = 6;
+const SHELL_IDLE_FACTOR: u32 = 6;
 /// How often a request looks whether its cursor's piece is ready.
 const PIECE_POLL: Duration = Duration::from_millis(2);
 
@@ -361,7 +361,7 @@ impl SqlService {
         self.streams.admit(&mut stream, idle).await;
         stream.memory.take_if(|_| !has_rest);
         let idle = match request.caller {
-            Some(Caller::Database(_)) => idle * SHELL_PATIENCE,
+            Some(Caller::Database(_)) => idle * SHELL_IDLE_FACTOR,
             _ => idle,
         };
         self.streams.park(name.clone(), stream, idle);

@@ -21,7 +21,7 @@ use crate::transport::{Permit, Pool};
 /// How long a stream with state waits outside a transaction, in seconds.
 const STATE_SECONDS: usize = 3600;
 /// A transaction without the turn delays no writer. It may pause this many times as long.
-const READER_PATIENCE: u32 = 12;
+const READER_IDLE_FACTOR: u32 = 12;
 /// How long a spare waits at least.
 const SPARE: Duration = Duration::from_secs(1);
 /// The pool of waiting streams that have a session or texts, and the minimum of a database.
@@ -171,8 +171,8 @@ impl Streams {
         let since = runtime::now();
         let wait = match &stream.transaction {
             Some(open) if open.has_turn() => idle.min(open.deadline.since(since)),
-            Some(open) => (idle * READER_PATIENCE).min(open.deadline.since(since)),
-            None if stream.cursor.is_some() => idle * READER_PATIENCE,
+            Some(open) => (idle * READER_IDLE_FACTOR).min(open.deadline.since(since)),
+            None if stream.cursor.is_some() => idle * READER_IDLE_FACTOR,
             None => {
                 Duration::from_secs(runtime::limit!("limit/sql.idle-seconds", STATE_SECONDS) as u64)
             }
