@@ -11,7 +11,7 @@ use crate::proto::store::{Command, LogId, Target, command::Body};
 pub const FORMAT: u32 = 1;
 
 /// The newest kind of command that this version understands.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// Puts a command into its envelope.
 #[must_use]
