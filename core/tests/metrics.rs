@@ -147,7 +147,8 @@ async fn status_page_names_the_programs_in_trouble_without_their_logs() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path().join("one"), "one");
     let node = Node::start(config, Beginning::Usual).await.unwrap();
-    let state = r#"{"troubles": ["one: kubelet: ended: a secret"], "keys_exposed": true}"#;
+    let state = r#"{"troubles": ["one: kubelet: ended: a secret"], "keys_exposed": true,
+        "addons": [{"detail": "a secret"}]}"#;
     let handle = node.handle();
     handle.show_kubernetes(move || Box::pin(async move { Some(state.to_owned()) }));
     let (_, data) = ask(node.client_address(), "GET /status.json", "").await;

@@ -154,6 +154,17 @@ pub struct KubernetesStatusReply {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddonRequest {
+    #[prost(enumeration = "AddonAction", tag = "1")]
+    pub action: i32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub manifest: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub addresses: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateKubernetesKeysRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -232,6 +243,35 @@ impl AvailabilityCode {
             "AVAILABILITY_CODE_AVAILABLE" => Some(Self::Available),
             "AVAILABILITY_CODE_UNAVAILABLE" => Some(Self::Unavailable),
             "AVAILABILITY_CODE_READ_ONLY" => Some(Self::ReadOnly),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AddonAction {
+    Print = 0,
+    Enable = 1,
+    Disable = 2,
+}
+impl AddonAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Print => "ADDON_ACTION_PRINT",
+            Self::Enable => "ADDON_ACTION_ENABLE",
+            Self::Disable => "ADDON_ACTION_DISABLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADDON_ACTION_PRINT" => Some(Self::Print),
+            "ADDON_ACTION_ENABLE" => Some(Self::Enable),
+            "ADDON_ACTION_DISABLE" => Some(Self::Disable),
             _ => None,
         }
     }
@@ -671,6 +711,27 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.admin.v1.Admin", "Drain"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn change_addon(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddonRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/ChangeAddon",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "ChangeAddon"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn rotate_kubernetes_keys(

@@ -134,6 +134,14 @@ pub trait Host: Send + Sync {
     /// The status code and the body of the response. The caller sets the timeout.
     fn request(&self, request: Request) -> BoxFuture<'_, io::Result<(u16, Vec<u8>)>>;
 
+    /// Runs kubectl with all rights on a manifest, within a bounded time. `line` has its arguments,
+    /// separated by spaces. Returns its output, or fails with its message. A drop kills kubectl.
+    fn kubectl<'a>(
+        &'a self,
+        line: &'a str,
+        manifest: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
+
     /// Changes the machine within a bounded time.
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>>;
 }

@@ -21,9 +21,11 @@
 //! | `supervisor.rs` | a task that carries out the plan |
 //! | `balancer.rs` | passes connections on to an API server that is ready |
 //! | `nodes.rs` | watches, drains and deletes Node objects |
+//! | `addons` | manifests that the leader keeps applied |
 //! | `service.rs` | the calls of members and of the operator |
 //! | `status.rs` | the lines of `quorate status` |
 
+pub mod addons;
 mod balancer;
 mod context;
 mod control_plane;
@@ -57,6 +59,7 @@ pub use pods::{DNS_ADDRESS, HEALTH_PORT, KUBELET_PORT, RUNTIME_SOCKET};
 pub use supervisor::Ending;
 
 use crate::node::NodeHandle;
+use crate::proto::admin::AddonRequest;
 use crate::runtime::{self, BoxFuture, Listener, Task};
 use crate::transport::grpc::Service;
 use context::{Context, Seated};
@@ -94,6 +97,7 @@ impl Kubernetes {
             Box::pin(async move { Some(status::gather(&*context?).await.json) })
         });
         let mut tasks = vec![
+            runtime::spawn(addons::reconciler::run(shared())),
             runtime::spawn(provision::run(shared())),
             runtime::spawn(balancer::probe(shared())),
             runtime::spawn(nodes::run(shared())),
@@ -126,6 +130,14 @@ impl Kubernetes {
             runtime::sleep(Duration::from_millis(50)).await;
         }
         Ok(())
+    }
+
+    /// Stores the change of an add-on, as `quorate enable` and `quorate disable` do.
+    ///
+    /// # Errors
+    /// On a worker, without an API server, and for an invalid manifest.
+    pub fn change_addon(&self, request: AddonRequest) -> BoxFuture<'_, Result<(), tonic::Status>> {
+        Box::pin(async { self.service.change_addon(request).await.map(drop) })
     }
 
     /// Replaces the keys of the cluster, as `quorate rotate-kubernetes-keys` does.

@@ -77,7 +77,7 @@ struct List {
 }
 
 /// Calls a ready API server with the certificate for `purpose`. `None` for status 404.
-async fn call<T: DeserializeOwned>(
+pub(super) async fn call<T: DeserializeOwned>(
     context: &Context,
     purpose: Purpose,
     (method, path): (Method, &str),
@@ -108,7 +108,7 @@ async fn call<T: DeserializeOwned>(
     }
 }
 
-async fn get<T: DeserializeOwned>(
+pub(super) async fn get<T: DeserializeOwned>(
     context: &Context,
     purpose: Purpose,
     path: &str,

@@ -11,11 +11,12 @@ use tonic::Status;
 use super::context::{Context, OwnNode, Seated};
 use super::purpose::Purpose;
 use super::secrets::Secrets;
-use super::{nodes, provision, status};
+use super::{addons, nodes, provision, status};
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::{
-    Done, DrainRequest, KubernetesStatusReply, KubernetesStatusRequest, RotateKubernetesKeysRequest,
+    AddonRequest, Done, DrainRequest, KubernetesStatusReply, KubernetesStatusRequest,
+    RotateKubernetesKeysRequest,
 };
 use crate::proto::join::{
     CertifyReply, CertifyRequest, Enrolled, KubernetesSecrets, KubernetesSecretsRequest,
@@ -61,6 +62,9 @@ impl Service for KubernetesService {
                 }
                 "/quorate.admin.v1.Admin/KubernetesStatus" => {
                     call.unary(|it| self.status(it)).await
+                }
+                "/quorate.admin.v1.Admin/ChangeAddon" => {
+                    call.unary(|it| self.change_addon(it)).await
                 }
                 "/quorate.admin.v1.Admin/Drain" => call.unary(|it| self.drain(it)).await,
                 "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
@@ -160,6 +164,11 @@ impl KubernetesService {
 
     async fn status(&self, _: KubernetesStatusRequest) -> Result<KubernetesStatusReply, Status> {
         Ok(status::gather(&self.context).await)
+    }
+
+    pub(super) async fn change_addon(&self, request: AddonRequest) -> Result<Done, Status> {
+        let text = addons::commands::perform(&self.context, request).await?;
+        Ok(Done { text })
     }
 
     async fn drain(&self, _: DrainRequest) -> Result<Done, Status> {

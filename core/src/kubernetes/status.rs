@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde_json::json;
 
+use super::addons::health::{Survey, survey};
 use super::context::{Context, OwnNode};
 use super::error::Error;
 use crate::ids::NodeId;
@@ -41,11 +42,12 @@ pub(super) async fn gather(context: &Context) -> KubernetesStatusReply {
     for node in &nodes {
         calls.push(ask(context, *node));
     }
-    let replies = join_all(calls).await;
+    let (replies, survey) = join(join_all(calls), survey(context)).await;
     summarize(
         &view,
         context.me(),
         &nodes.into_iter().zip(replies).collect(),
+        &survey,
     )
 }
 
@@ -73,6 +75,7 @@ pub(super) fn summarize(
     view: &MemberView,
     me: NodeId,
     replies: &BTreeMap<NodeId, Result<ProgramsReply, Error>>,
+    survey: &Survey,
 ) -> KubernetesStatusReply {
     let kubernetes = view.kubernetes.clone().unwrap_or_default();
     let (mut versions, mut problems) = (BTreeSet::new(), Vec::new());
@@ -109,6 +112,13 @@ pub(super) fn summarize(
         "kubernetes: {}, {servers_ready} of {servers} API servers ready, {nodes_ready} of {nodes} nodes ready",
         versions.join(" and ")
     )];
+    lines.extend(survey.headline().map(|it| printable(&it, 4 * LONGEST_LINE)));
+    problems.extend(
+        survey
+            .problems
+            .iter()
+            .map(|it| printable(it, 4 * LONGEST_LINE)),
+    );
     lines.extend(problems.iter().cloned());
     if keys_exposed {
         let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-ca --now` and then `quorate rotate-kubernetes-keys`";
@@ -120,7 +130,7 @@ pub(super) fn summarize(
         "api_servers_ready": servers_ready,
         "nodes": nodes,
         "nodes_ready": nodes_ready,
-        "troubles": problems,
+        "troubles": problems, "addons": survey.addons,
         "keys_exposed": keys_exposed,
     });
     KubernetesStatusReply {

@@ -242,7 +242,12 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
         (CONTROL_PLANE, Err(Error::transient("gone"))),
         (WORKER, Ok(lie)),
     ]);
-    let summary = status::summarize(&view, WORKER, &replies);
+    let summary = status::summarize(
+        &view,
+        WORKER,
+        &replies,
+        &super::addons::health::Survey::default(),
+    );
     assert!(!summary.ready);
     assert_eq!(
         summary.text,

@@ -27,6 +27,7 @@ use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
 use super::fake_files::{Files, flag, login, read};
+use super::fake_objects::Objects;
 use crate::host::HostId;
 
 /// The beginnings of the names of all files that a worker may have in `pki`.
@@ -50,6 +51,7 @@ pub(super) struct Fakes {
     pub(super) reasons_for_keys: usize,
     /// The members whose Node a supervisor has deleted while their kubelet ran.
     pub(super) evicted: BTreeSet<u64>,
+    pub(super) objects: Objects,
     starts: u64,
 }
 
@@ -222,6 +224,28 @@ impl Host for Machine {
         })
     }
 
+    fn kubectl<'a>(
+        &'a self,
+        line: &'a str,
+        manifest: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            let mut output = String::new();
+            for object in serde_json::Deserializer::from_slice(&manifest).into_iter() {
+                let dice = runtime::random() % 200;
+                runtime::sleep(std::time::Duration::from_millis(dice)).await;
+                let mut fakes = self.fakes.lock();
+                if dice < 10 && !fakes.is_healed {
+                    return Err(Error::NeedsOperator("an object is refused".to_owned()));
+                }
+                output += &fakes
+                    .objects
+                    .kubectl(line, object.expect("the manifest is JSON"));
+            }
+            Ok(output.into_bytes())
+        })
+    }
+
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
         let dice = runtime::random();
         let outcome = self.fakes.lock().change(self.host, change, dice);
@@ -251,7 +275,9 @@ impl Machine {
         let mut runs = fakes.runs.iter();
         let (_, server) = runs.find(|(key, run)| is_asked(key) && run.is_well())?;
         let Some(rest) = request.path.strip_prefix("/api/v1/nodes") else {
-            return Some((200, "{}".to_owned()));
+            let response = fakes.objects.respond(request);
+            let (status, body) = response.unwrap_or((200, serde_json::json!({})));
+            return Some((status, body.to_string()));
         };
         let client = request.credential.as_ref()?;
         if client

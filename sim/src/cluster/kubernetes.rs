@@ -67,6 +67,7 @@ impl<E: Engine> Cluster<'_, E> {
     }
 
     fn check_machines(&self, fakes: &mut Fakes) -> Result<(), String> {
+        fakes.objects.converged()?;
         for (host, left) in &fakes.leftovers {
             // An error of the disk ends the removal of files.
             let fired = self.world.machine(*host).disk().fired();

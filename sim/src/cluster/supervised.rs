@@ -130,6 +130,11 @@ impl Supervised {
             return None;
         }
         match runtime::random() % 64 {
+            48.. => {
+                let request = super::fake_objects::command(runtime::random());
+                let changed = self.kubernetes.as_ref()?.change_addon(request).await;
+                changed.ok().map(|()| "kubernetes-addon-changed")
+            }
             0..4 => {
                 let lost = self.fakes.lock().host(self.host).network.take();
                 lost.map(|_| "kubernetes-network-lost")

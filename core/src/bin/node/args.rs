@@ -94,6 +94,12 @@ pub(crate) enum Command {
     /// Show the members of a cluster, who leads, and how many more may fail.
     #[command(long_about = status::ABOUT)]
     Status(status::Arguments),
+    /// Add storage, metrics, ingress, a load balancer or your own manifest to Kubernetes.
+    #[command(long_about = kubernetes::addons::ABOUT_ENABLE)]
+    Enable(kubernetes::addons::EnableArguments),
+    /// Remove an add-on from Kubernetes.
+    #[command(long_about = kubernetes::addons::ABOUT_DISABLE)]
+    Disable(kubernetes::addons::DisableArguments),
     /// Get the programs of Kubernetes.
     #[command(subcommand)]
     Kubernetes(fetch::KubernetesCommand),

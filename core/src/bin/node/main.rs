@@ -62,6 +62,8 @@ fn main() -> ExitCode {
         Command::Leave(arguments) => admin::cluster::leave(&arguments),
         Command::SetFailureDomain(arguments) => admin::cluster::set_failure_domain(arguments),
         Command::Sql(command) => sql::run(&command),
+        Command::Enable(arguments) => kubernetes::addons::enable(&arguments),
+        Command::Disable(arguments) => kubernetes::addons::disable(&arguments),
         Command::Status(arguments) => status::run(&arguments),
         Command::Kubectl(arguments) => kubernetes::commands::kubectl(&arguments),
         Command::Kubeconfig(target) => kubernetes::commands::kubeconfig(&target),

@@ -131,6 +131,7 @@ impl Overview {
         let json = self.board.kubernetes.get()?().await?;
         let mut state: Value = serde_json::from_str(&json).ok()?;
         state.as_object_mut()?.remove("keys_exposed");
+        state.as_object_mut()?.remove("addons");
         for problem in state.get_mut("troubles")?.as_array_mut()? {
             let parts: Vec<&str> = problem.as_str()?.split(": ").take(2).collect();
             *problem = parts.join(": ").into();

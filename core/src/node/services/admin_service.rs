@@ -80,6 +80,7 @@ impl Service for AdminService {
                     call.unary(|it| self.revoke_token(it)).await
                 }
                 "/quorate.admin.v1.Admin/KubernetesStatus"
+                | "/quorate.admin.v1.Admin/ChangeAddon"
                 | "/quorate.admin.v1.Admin/Drain"
                 | "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
                     let service = self.node.kubernetes()?;

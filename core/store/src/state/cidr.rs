@@ -30,6 +30,12 @@ impl Cidr {
         self.contains(other.base.into()) || other.contains(self.base.into())
     }
 
+    /// All addresses of the range.
+    #[must_use]
+    pub fn addresses(self) -> std::ops::RangeInclusive<Ipv4Addr> {
+        self.base.into()..=(self.base | !self.mask()).into()
+    }
+
     /// The first address after the network's own.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {

@@ -39,6 +39,19 @@ impl Host for RealHost {
         Box::pin(http::send(request))
     }
 
+    fn kubectl<'a>(
+        &'a self,
+        line: &'a str,
+        manifest: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            let file = self.programs.found("kubectl");
+            let file = file.ok_or_else(|| Error::NeedsOperator("kubectl is missing".to_owned()))?;
+            let directory = self.logs.with_file_name("");
+            super::kubectl::run(std::process::Command::new(file), &directory, line, manifest).await
+        })
+    }
+
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
         let programs = Arc::clone(&self.programs);
         Box::pin(async move {

@@ -6,13 +6,17 @@
 //! * `machine`: facts about the machine
 //! * `trust`: the directories from which root may run programs
 //! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `changes`
+//! * `kubectl`: runs kubectl for the node
+//! * `addons`: `enable` and `disable`
 //! * `commands`: `kubectl`, `kubeconfig` and `rotate-kubernetes-keys`
 
+pub(crate) mod addons;
 mod changes;
 pub(crate) mod commands;
 pub(crate) mod fetch;
 mod host;
 mod http;
+mod kubectl;
 mod machine;
 mod preflight;
 pub(crate) mod process;
