@@ -142,6 +142,14 @@ pub trait Host: Send + Sync {
         manifest: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 
+    /// Whether containerd has the images of the machine's archives. Returns at once.
+    ///
+    /// # Errors
+    /// During an import, and for an archive that cannot be imported.
+    fn images(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Changes the machine within a bounded time.
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>>;
 }

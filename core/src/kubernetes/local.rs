@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 
+use super::drop_ins::DropIns;
 use crate::membership::{addresses, are_local};
 use crate::proto::store::{KubernetesSettings, Member, Seat};
 
@@ -36,6 +37,8 @@ pub struct Pods {
     pub minor: u32,
     /// The directory of the CNI plugins.
     pub plugins: PathBuf,
+    /// The operator's additions to the generated files.
+    pub drop_ins: DropIns,
     /// The name of the pause image.
     pub pause_image: String,
     /// Whether systemd manages the cgroups.

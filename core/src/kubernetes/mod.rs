@@ -17,6 +17,7 @@
 //! | `provision.rs` | a task that obtains the seat, the secrets and the credentials |
 //! | `plan.rs` | files and command lines, as a pure function |
 //! | `control_plane.rs`, `pods.rs` | the two halves of a plan |
+//! | `drop_ins.rs` | [`DropIns`]: the operator's additions to generated files |
 //! | `decide.rs` | when to start and stop a program, as a pure function |
 //! | `supervisor.rs` | a task that carries out the plan |
 //! | `balancer.rs` | passes connections on to an API server that is ready |
@@ -31,6 +32,7 @@ mod context;
 mod control_plane;
 mod credential;
 mod decide;
+mod drop_ins;
 mod error;
 pub mod host;
 mod local;
@@ -51,6 +53,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+pub use drop_ins::DropIns;
 pub use error::Error;
 pub use host::Host;
 pub use local::{Local, Pods};

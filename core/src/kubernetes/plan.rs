@@ -24,7 +24,7 @@ pub const ADMIN_CONFIG: &str = "etc/admin.conf";
 /// The kubeconfig of `quorate kubeconfig`. It has a context for each API server.
 pub const REMOTE_CONFIG: &str = "etc/remote.conf";
 /// The subdirectories that hold only files of the plan.
-pub(super) const FOLDERS: [&str; 2] = ["etc", "net.d"];
+pub(super) const FOLDERS: [&str; 3] = ["etc", "etc-kubelet", "net.d"];
 
 /// How a program runs.
 #[derive(Clone, Debug)]

@@ -94,6 +94,8 @@ fn add_containerd(draft: &mut Draft<'_>, machine: &Pods) {
     let (confined, systemd) = (machine.is_confined, machine.has_systemd);
     let configuration = format!(
         r#"version = 2
+# Otherwise containerd runs on without a plugin that has refused its settings.
+required_plugins = ["io.containerd.grpc.v1.cri"]
 root = {root}
 state = "/run/quorate-containerd/state"
 [grpc]
@@ -105,12 +107,15 @@ disable_apparmor = {confined}
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = {plugins}
 conf_dir = {lists}
+[plugins."io.containerd.grpc.v1.cri".registry]
+config_path = "/etc/containerd/certs.d"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
 SystemdCgroup = {systemd}
 "#
     );
+    let configuration = machine.drop_ins.containerd(configuration);
     let file = draft.file("etc/containerd.toml", configuration);
     draft.launch(
         Program::Containerd,
@@ -157,13 +162,19 @@ fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
         configuration["nodeStatusReportFrequency"] = json!("5m");
     }
     let configuration = draft.file("etc/kubelet.json", format!("{configuration:#}\n"));
-    let arguments = vec![
+    let mut arguments = vec![
         format!("--config={configuration}"),
         format!("--kubeconfig={}", draft.login(Purpose::Kubelet, balancer)?),
         format!("--hostname-override={}", me.row.name),
         format!("--node-ip={}", Ipv4Addr::from(me.seat.address)),
         format!("--node-labels={MEMBER_LABEL}={:016x}", me.row.id),
     ];
+    for (name, text) in &machine.drop_ins.kubelet {
+        draft.file(&format!("etc-kubelet/{name}.conf"), text.clone());
+    }
+    if !machine.drop_ins.kubelet.is_empty() {
+        arguments.push(format!("--config-dir={}", draft.path("etc-kubelet")));
+    }
     let health = SocketAddrV4::new(Ipv4Addr::LOCALHOST, HEALTH_PORT);
     let liveness = Request::get(health, None, "/healthz");
     let needs = &[Fact::Runtime, Fact::AnyApi];
@@ -174,21 +185,34 @@ fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
 fn add_dns(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
     let balancer = draft.local.balancer();
     let kubeconfig = draft.login(Purpose::Dns, balancer)?;
-    let resolver = machine.resolver.as_ref();
-    let forward = resolver.map_or_else(String::new, |file| {
-        format!("    forward . {file} {{\n        max_concurrent 1000\n    }}\n")
-    });
+    let mut defaults = vec![("errors", String::new()), ("cache", "30".to_owned())];
+    let forward = |file| {
+        (
+            "forward .",
+            format!("{file} {{\n        max_concurrent 1000\n    }}"),
+        )
+    };
+    defaults.extend(machine.resolver.as_ref().map(forward));
+    let directives = machine.drop_ins.dns_directives(&defaults);
+    let servers = machine.drop_ins.dns_servers();
     let configuration = format!(
         r#". {{
     bind {DNS_ADDRESS}
-    errors
     kubernetes cluster.local in-addr.arpa {{
         kubeconfig "{kubeconfig}" local
         pods insecure
         fallthrough in-addr.arpa
     }}
-{forward}}}
-"#
+{directives}}}
+# Many charts name this Service as their resolver. No Service can lead to a link-local address.
+kube-dns.kube-system.svc.cluster.local {{
+    bind {DNS_ADDRESS}
+    hosts /dev/null {{
+        {DNS_ADDRESS} kube-dns.kube-system.svc.cluster.local
+        reload 0
+    }}
+}}
+{servers}"#
     );
     let file = draft.file("etc/Corefile", configuration);
     let needs = &[Fact::Network, Fact::AnyApi];

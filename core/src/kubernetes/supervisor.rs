@@ -74,12 +74,21 @@ impl Supervisor {
     }
 
     pub(super) async fn run(mut self, mut end: oneshot::Receiver<Ending>) {
+        let machine = self.context.local.pods.as_ref();
+        if let Some(pods) = machine.filter(|it| !it.drop_ins.refused.is_empty()) {
+            let refused = Error::NeedsOperator(pods.drop_ins.refused.join("; "));
+            self.context.report("drop-ins", &Err(refused));
+        }
         let ending = loop {
             let planned = self.update_plan().await;
             self.context.report("files", &planned);
             self.collect_ends();
             self.probe().await;
             self.change_machine().await;
+            if self.has_runtime {
+                self.context
+                    .report_start("images", &self.context.host.images());
+            }
             self.step();
             if let Ok(ending) = runtime::timeout(INTERVAL, &mut end).await {
                 break ending.unwrap_or(Ending::Stopped);

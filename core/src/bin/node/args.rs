@@ -105,7 +105,10 @@ pub(crate) enum Command {
     Kubernetes(fetch::KubernetesCommand),
     /// Run kubectl with all rights, on a control plane.
     #[command(disable_help_flag = true)]
-    Kubectl(kubernetes::commands::KubectlArguments),
+    Kubectl(kubernetes::commands::ToolArguments),
+    /// Run ctr on the images and containers of this machine's pods.
+    #[command(disable_help_flag = true)]
+    Ctr(kubernetes::commands::ToolArguments),
     /// Print a kubeconfig for clients on other machines.
     #[command(long_about = kubernetes::commands::ABOUT_KUBECONFIG)]
     Kubeconfig(cluster::Target),

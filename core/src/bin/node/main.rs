@@ -66,6 +66,7 @@ fn main() -> ExitCode {
         Command::Disable(arguments) => kubernetes::addons::disable(&arguments),
         Command::Status(arguments) => status::run(&arguments),
         Command::Kubectl(arguments) => kubernetes::commands::kubectl(&arguments),
+        Command::Ctr(arguments) => kubernetes::commands::ctr(&arguments),
         Command::Kubeconfig(target) => kubernetes::commands::kubeconfig(&target),
         Command::RotateKubernetesKeys(target) => kubernetes::commands::rotate_keys(&target),
         Command::Supervised(arguments) => kubernetes::process::become_program(&arguments),

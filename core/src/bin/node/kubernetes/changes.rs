@@ -8,6 +8,7 @@ use quorate::kubernetes::Error::{self, NeedsOperator, Transient};
 use quorate::kubernetes::host::{MachineChange, Network};
 use quorate::kubernetes::{DNS_ADDRESS, RUNTIME_SOCKET};
 
+use super::images::CTR_TARGET;
 use super::programs::Programs;
 
 /// Marks our routes, so that no other route is ever deleted.
@@ -54,8 +55,7 @@ impl Tools<'_> {
 
     fn ctr(&self, arguments: &[&str]) -> Result<String, Error> {
         let timeouts = ["--connect-timeout", "1s", "--timeout", "30s"];
-        let target = ["--address", RUNTIME_SOCKET, "--namespace", "k8s.io"];
-        self.run("ctr", &[&timeouts[..], &target[..], arguments].concat())
+        self.run("ctr", &[&timeouts[..], &CTR_TARGET[..], arguments].concat())
     }
 
     /// Tries every step, and returns the first error.

@@ -1,5 +1,5 @@
-//! `quorate kubectl`, `kubeconfig` and `rotate-kubernetes-keys`, and what other commands add for
-//! Kubernetes.
+//! `quorate kubectl`, `ctr`, `kubeconfig` and `rotate-kubernetes-keys`, and what other commands add
+//! for Kubernetes.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -8,13 +8,14 @@ use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
-use quorate::kubernetes::{ADMIN_CONFIG, REMOTE_CONFIG};
+use quorate::kubernetes::{ADMIN_CONFIG, REMOTE_CONFIG, RUNTIME_SOCKET};
 use quorate::proto::admin::{
     DrainRequest, KubernetesStatusReply, KubernetesStatusRequest, RotateKubernetesKeysRequest,
 };
 use quorate::storage::data_dir::KUBERNETES;
 use tonic::Code;
 
+use super::images::CTR_TARGET;
 use super::programs::{KUBECTL_LINK, Programs};
 use super::trust;
 use crate::commands::admin::client::{Client, call};
@@ -37,12 +38,12 @@ Remove the stolen member and run `quorate rotate-ca --now` first. Each member st
 using the old keys as soon as it hears of the new ones. It restarts its programs, so the API is \
 away for a moment. Pods keep running, but those that use the API must be restarted.";
 
-/// `quorate kubectl`
+/// `quorate kubectl` and `quorate ctr`
 #[derive(Debug, Args)]
-pub(crate) struct KubectlArguments {
+pub(crate) struct ToolArguments {
     #[command(flatten)]
     target: Target,
-    /// The arguments of kubectl.
+    /// The arguments of the program.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<OsString>,
 }
@@ -62,7 +63,7 @@ fn read_config(file: &Path) -> Result<String, Failure> {
 }
 
 /// `quorate kubectl`: becomes kubectl, and returns only with an error.
-pub(crate) fn kubectl(arguments: &KubectlArguments) -> Result<(), Failure> {
+pub(crate) fn kubectl(arguments: &ToolArguments) -> Result<(), Failure> {
     let directory = arguments.target.data_dir.join(KUBERNETES);
     let config = directory.join(ADMIN_CONFIG);
     read_config(&config)?;
@@ -79,6 +80,21 @@ pub(crate) fn kubectl(arguments: &KubectlArguments) -> Result<(), Failure> {
         .env("KUBECONFIG", config)
         .exec();
     Err(error).context(Exit::Failed, kubectl.display())
+}
+
+/// `quorate ctr`: becomes ctr, and returns only with an error.
+pub(crate) fn ctr(arguments: &ToolArguments) -> Result<(), Failure> {
+    let advice = "Run this as root, on a machine whose node runs pods";
+    if let Err(error) = std::os::unix::net::UnixStream::connect(RUNTIME_SOCKET) {
+        return Err(format!("{error}. {advice}")).context(Exit::Unreachable, RUNTIME_SOCKET);
+    }
+    let ctr = Programs::new(None, &arguments.target.data_dir.join(KUBERNETES))?.search("ctr");
+    let ctr = ctr.ok_or_else(|| Failure::new(Exit::Failed, "ctr is not in PATH"))?;
+    let error = Command::new(&ctr)
+        .args(CTR_TARGET)
+        .args(&arguments.arguments)
+        .exec();
+    Err(error).context(Exit::Failed, ctr.display())
 }
 
 /// `quorate kubeconfig`

@@ -11,7 +11,7 @@ use quorate::runtime::BoxFuture;
 
 use super::process::Child;
 use super::programs::Programs;
-use super::{changes, http};
+use super::{changes, http, images};
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -20,12 +20,18 @@ pub(super) struct RealHost {
     programs: Arc<Programs>,
     /// The directory with a log file for each program.
     logs: PathBuf,
+    images: images::Progress,
 }
 
 impl RealHost {
     pub(super) fn new(programs: Programs, logs: PathBuf) -> Self {
         let programs = Arc::new(programs);
-        Self { programs, logs }
+        let images = images::watch(&programs, logs.parent().unwrap_or(&logs));
+        Self {
+            programs,
+            logs,
+            images,
+        }
     }
 }
 
@@ -50,6 +56,10 @@ impl Host for RealHost {
             let directory = self.logs.with_file_name("");
             super::kubectl::run(std::process::Command::new(file), &directory, line, manifest).await
         })
+    }
+
+    fn images(&self) -> Result<(), Error> {
+        self.images.lock().clone()
     }
 
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {

@@ -3,19 +3,22 @@
 //! * `preflight`: checks the settings and the machine before anything is changed
 //! * `fetch`: downloads the programs that `releases` lists
 //! * `programs`: finds the programs, and reads their versions
+//! * `drop_ins`, `images`: the operator's folders of settings and of images
 //! * `machine`: facts about the machine
 //! * `trust`: the directories from which root may run programs
 //! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `changes`
 //! * `kubectl`: runs kubectl for the node
 //! * `addons`: `enable` and `disable`
-//! * `commands`: `kubectl`, `kubeconfig` and `rotate-kubernetes-keys`
+//! * `commands`: `kubectl`, `ctr`, `kubeconfig` and `rotate-kubernetes-keys`
 
 pub(crate) mod addons;
 mod changes;
 pub(crate) mod commands;
+mod drop_ins;
 pub(crate) mod fetch;
 mod host;
 mod http;
+mod images;
 mod kubectl;
 mod machine;
 mod preflight;

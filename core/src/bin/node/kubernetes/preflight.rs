@@ -284,6 +284,7 @@ impl Preflight {
         Pods {
             minor: 0,
             plugins: self.programs.require_plugins().unwrap_or_default(),
+            drop_ins: super::drop_ins::read(),
             pause_image: self.programs.pause_image(),
             has_systemd: machine::has_systemd(),
             is_confined: machine::is_confined(),

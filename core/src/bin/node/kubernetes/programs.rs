@@ -113,6 +113,12 @@ impl Programs {
         folders.map(|it| it.join(name)).find(|it| is_executable(it))
     }
 
+    /// The folders that may have a folder `images`.
+    pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
+        let beside = self.found("kubelet").and_then(Path::parent);
+        self.own.iter().map(PathBuf::as_path).chain(beside)
+    }
+
     /// A program that was required and found.
     pub(super) fn found(&self, name: &str) -> Option<&Path> {
         self.found.get(name).map(PathBuf::as_path)
