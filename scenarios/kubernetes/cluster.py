@@ -111,6 +111,16 @@ class Cluster:
             time.sleep(pause)
         raise Failure(f"not within {seconds} s: {what}{last}")
 
+    def await_images(self, names):
+        """Waits until every member has imported these images, and has pinned them."""
+        pinned = ["ctr", "images", "list", "--quiet", 'labels."io.cri-containerd.pinned"==pinned']
+
+        def have_all():
+            lists = (one.run("quorate", *pinned).split() for one in self.members)
+            return all(set(names) <= set(listed) for listed in lists)
+
+        self.until("the images are imported", have_all, pause=2)
+
     def is_highly_available(self):
         for machine in self.servers():
             with api.Connection(machine, self.tls) as connection:

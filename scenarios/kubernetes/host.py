@@ -26,8 +26,13 @@ PROGRAMS = {
 }
 # The machines see these in the host's /usr.
 TOOLS = {"nft": "nftables", "ip": "iproute2", "nsenter": "util-linux", "pgrep": "procps"}
+# Only the host needs these, to prepare a run.
+BUILD_TOOLS = {}
 BUILT = ["quorate", "chaos", "check", "reports"]
 SYSTEM_PATH = "/usr/sbin:/usr/bin"
+CGROUPS = pathlib.Path("/sys/fs/cgroup")
+IS_V2 = (CGROUPS / "cgroup.controllers").exists()
+CONTROLLERS = {"cpu", "cpuset", "memory", "pids"}
 # Global settings that the kubelet and kube-proxy write when they are allowed to.
 SETTINGS = [
     "/proc/sys/vm/overcommit_memory",
@@ -61,9 +66,11 @@ def find(name, folders):
 def obstacles(folders, build):
     """Every reason why a run cannot begin."""
     found = [] if os.geteuid() == 0 else ["the run needs root"]
-    if "pids" not in hierarchies():
-        found.append("the run needs cgroup v1")
-    lacking = {name: package for name, package in PROGRAMS.items() if not find(name, folders)}
+    offered = (CGROUPS / "cgroup.controllers").read_text().split() if IS_V2 else hierarchies()
+    absent = CONTROLLERS - {name for names in offered for name in names.split(",")}
+    found += [f"the cgroup controller {name} is missing" for name in sorted(absent)]
+    wanted = PROGRAMS | BUILD_TOOLS
+    lacking = {name: package for name, package in wanted.items() if not find(name, folders)}
     for name, package in TOOLS.items():
         if not shutil.which(name, path=SYSTEM_PATH):
             lacking[name] = package
@@ -90,7 +97,10 @@ def settings():
 
 
 def hierarchies():
-    """The directory of this process in each cgroup hierarchy."""
+    """The parent of a run's cgroup in each hierarchy."""
+    if IS_V2:
+        # Only the root may have both processes and children with controllers.
+        return {"v2": CGROUPS}
     found = {}
     for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines():
         _, name, path = line.split(":", 2)
@@ -109,10 +119,27 @@ def create_cgroup(path):
     if not path.exists():
         create_cgroup(path.parent)
         path.mkdir()
+        if IS_V2:
+            delegate(path.parent)
+            return
         # A new cpuset has no processors and no memory.
         for file in ["cpuset.cpus", "cpuset.mems"]:
             if (path / file).exists():
                 (path / file).write_text((path.parent / file).read_text())
+
+
+def delegate(path):
+    """Gives the children of a cgroup of v2 all its controllers."""
+    names = (path / "cgroup.controllers").read_text().split()
+    (path / "cgroup.subtree_control").write_text(" ".join(f"+{name}" for name in names))
+
+
+def vacate(path):
+    """Moves the processes of a cgroup of v2 into its child `init`, as systemd does at a boot."""
+    (path / "init").mkdir()
+    while processes := (path / "cgroup.procs").read_text().split():
+        (path / "init/cgroup.procs").write_text(processes[0])
+    delegate(path)
 
 
 def remove_cgroup(path):

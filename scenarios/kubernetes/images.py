@@ -16,46 +16,64 @@ APPLETS = ["sh", "sleep", "httpd", "wget", "hostname", "nslookup", "seq", "timeo
 
 
 def archive(files):
-    """A tar archive. A value of `files` is the content of a file, or the target of a link."""
+    """A tar archive.
+
+    A value of `files` is the content of a file, a pair of content and mode, the target of a link,
+    or None for a folder that every user can write.
+    """
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
         for name, content in files.items():
             entry = tarfile.TarInfo(name)
-            entry.mode = 0o755
-            if isinstance(content, str):
+            content, entry.mode = content if isinstance(content, tuple) else (content, 0o755)
+            if content is None:
+                entry.type, entry.mode, content = tarfile.DIRTYPE, 0o1777, b""
+            elif isinstance(content, str):
                 entry.type, entry.linkname, content = tarfile.SYMTYPE, content, b""
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
     return out.getvalue()
 
 
-def with_libraries(program):
+def with_libraries(program, place=None):
     """The files that a program needs in an image."""
     # ldd fails for a static program.
     listed = subprocess.run(["ldd", program], capture_output=True, text=True).stdout
     libraries = re.findall(r"(/\S+) \(0x", listed)
     files = {path[1:]: pathlib.Path(path).read_bytes() for path in libraries}
-    return files | {f"bin/{program.name}": program.read_bytes()}
+    return files | {place or f"bin/{program.name}": program.read_bytes()}
+
+
+def bundle(recipes):
+    """Images in the format of `docker save`. A recipe has the layers' files, then the settings."""
+    blobs, manifest = {}, []
+
+    def add(content):
+        digest = hashlib.sha256(content).hexdigest()
+        blobs[digest] = content
+        return digest
+
+    for name, (*layers, settings) in recipes.items():
+        layers = [add(archive(files)) for files in layers]
+        config = {
+            "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+            "os": "linux",
+            # Without the label, a pod's status could name another image of the same content.
+            "config": {"Env": ["PATH=/bin"], "Labels": {"name": name}} | settings,
+            "rootfs": {"type": "layers", "diff_ids": [f"sha256:{layer}" for layer in layers]},
+        }
+        config = add(json.dumps(config).encode())
+        manifest.append({"Config": config, "RepoTags": [name], "Layers": layers})
+    return archive(blobs | {"manifest.json": json.dumps(manifest).encode()})
 
 
 def image(name, files, command):
-    """An image of one layer, in the format of `docker save`."""
-    layer = archive(files)
-    config = {
-        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-        "os": "linux",
-        "config": {"Cmd": command, "Env": ["PATH=/bin"]},
-        "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]},
-    }
-    manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]
-    documents = {"config.json": config, "manifest.json": manifest}
-    documents = {file: json.dumps(content).encode() for file, content in documents.items()}
-    return archive(documents | {"layer.tar": layer})
+    """An image of one layer."""
+    return bundle({name: (files, {"Cmd": command})})
 
 
-def write(programs, build):
-    """Puts `pause.tar` and `chaos.tar` beside the programs."""
+def write(programs):
+    """Puts `pause.tar` and an empty folder of images beside the programs."""
     files = with_libraries(programs / "busybox") | {f"bin/{name}": "busybox" for name in APPLETS}
     (programs / "pause.tar").write_bytes(image(BUSYBOX, files, ["/bin/sleep", "2000000000"]))
-    chaos = image(CHAOS, with_libraries(build / "chaos"), ["/bin/chaos"])
-    (programs / "chaos.tar").write_bytes(chaos)
+    (programs / "images").mkdir(exist_ok=True)

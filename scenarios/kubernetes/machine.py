@@ -83,8 +83,10 @@ class Machine:
         """A command that first moves itself into the machine's cgroups."""
         script = 'while [ "$1" != -- ]; do echo $$ > "$1/cgroup.procs"; shift; done'
         script += '; shift; exec "$@"'
+        leaf = "init" if host.IS_V2 and self.pid else ""
+        cgroups = [path / leaf for path in self.cgroups.values()]
         # The clients and their clock get the processors first.
-        return ["nice", "-n5", "sh", "-ec", script, "sh", *self.cgroups.values(), "--", *command]
+        return ["nice", "-n5", "sh", "-ec", script, "sh", *cgroups, "--", *command]
 
     def inside(self, command):
         """A command that runs on this machine."""
@@ -103,6 +105,8 @@ class Machine:
         if self.holder.stdout.readline() != b"ready\n":
             raise HarnessError(f"{self.name} did not boot: see {self.log}")
         self.pid = int(subprocess.check_output(["pgrep", "-P", str(self.holder.pid)]))
+        if host.IS_V2:
+            host.vacate(self.cgroups["v2"])
         hardware = f"02:00:00:00:00:{self.number:02x}"
         ip(f"link add {self.name} type veth peer name eth0 address {hardware} netns {self.pid}")
         ip(f"link set {self.name} master switch up")

@@ -22,6 +22,8 @@ mount -t tmpfs run "$root/run"
 for file in passwd group os-release ld.so.cache protocols; do
     [ ! -e "/etc/$file" ] || cp "/etc/$file" "$root/etc/"
 done
+# On Debian these links lead to `iptables`, which a `hostPort` needs.
+[ ! -d /etc/alternatives ] || cp -a /etc/alternatives "$root/etc/"
 echo "127.0.0.1 localhost $name" > "$root/etc/hosts"
 # The router serves no DNS. With this line CoreDNS is configured as on a real machine.
 echo "nameserver 10.77.0.254" > "$root/etc/resolv.conf"
@@ -52,11 +54,15 @@ done
 # The machine sees only its own subtree of each cgroup hierarchy.
 mount -t sysfs sys "$root/sys"
 mount -o remount,bind,ro "$root/sys"
-mount -t tmpfs -o mode=755 cgroup "$root/sys/fs/cgroup"
-for pair in "$@"; do
-    mkdir "$root/sys/fs/cgroup/${pair%%=*}"
-    mount --bind "${pair#*=}" "$root/sys/fs/cgroup/${pair%%=*}"
-done
+if [ "${1%%=*}" = v2 ]; then
+    mount --bind "${1#*=}" "$root/sys/fs/cgroup"
+else
+    mount -t tmpfs -o mode=755 cgroup "$root/sys/fs/cgroup"
+    for pair in "$@"; do
+        mkdir "$root/sys/fs/cgroup/${pair%%=*}"
+        mount --bind "${pair#*=}" "$root/sys/fs/cgroup/${pair%%=*}"
+    done
+fi
 
 cd "$root"
 pivot_root . old

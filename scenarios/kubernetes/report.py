@@ -18,6 +18,8 @@ FIGURES = [
     ("wrong events", "events that skip, repeat or undo an update", "", 0),
     ("memory", "`quorate` itself, resident", "MB", 35),
     ("anonymous", "the same without the pages of its program file", "MB", None),
+    ("tests", "conformance tests selected", "", None),
+    ("passed", "conformance tests passed", "", None),
 ]
 # As for `chaos`. A run without a verdict has met a problem of the harness.
 EXIT = {"pass": 0, "fail": 1, "not run": 3}

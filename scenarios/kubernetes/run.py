@@ -22,6 +22,7 @@ import time
 import traceback
 
 import api
+import conformance
 import host
 import images
 from cluster import Failure
@@ -51,6 +52,13 @@ def arguments():
     add("--life-cycle", action="store_true", help="try an operator's commands instead of faults")
     add("--pods", choices=["yes", "no"], default="yes",
         help="with no, only three control planes run [default: %(default)s]")
+    add("--conformance", action="store_true", help="run upstream's tests instead of faults")
+    add("--focus", action="append", default=[], metavar="REGEX",
+        help="run only the conformance tests whose names match; may be repeated")
+    add("--images", choices=["stand-ins", "real"], default="stand-ins",
+        help="the images of the conformance tests [default: %(default)s]")
+    add("--cache", type=path, metavar="DIR",
+        help="where the conformance tests are built [default: conformance in --build]")
     add("--inside", type=path, help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -67,6 +75,7 @@ def perform(typed):
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     report = Report(typed.report)
     kind = WithoutPods if typed.pods == "no" else LifeCycle if typed.life_cycle else Scenario
+    kind = conformance.Conformance if typed.conformance else kind
     scenario = kind(typed.inside, typed.build, report)
     for step in scenario.steps():
         report.note(step.__doc__)
@@ -120,6 +129,11 @@ def main(typed):
         host.need_no_pods()
     if typed.life_cycle:
         host.PROGRAMS["etcdctl"] = "etcd-client"
+    if typed.conformance:
+        if typed.life_cycle or not has_pods:
+            refuse(["--conformance needs pods, and excludes --life-cycle"])
+        host.BUILT[:] = ["quorate"]
+        host.BUILD_TOOLS |= conformance.needs(typed)
     obstacles = host.obstacles(typed.programs, typed.build)
     if typed.report.exists():
         obstacles.append(f"{typed.report} exists: name a new folder")
@@ -133,7 +147,10 @@ def main(typed):
     try:
         host.gather(typed.programs, typed.build, work / "programs")
         if has_pods:
-            images.write(work / "programs", typed.build)
+            images.write(work / "programs")
+        if typed.conformance:
+            conformance.prepare(typed, work)
+            about["images"] = typed.images
         for name in ["quorate", *(["kubelet", "containerd"] if has_pods else ["kube-apiserver"])]:
             version = [work / "programs" / name, "--version"]
             about[name] = subprocess.check_output(version, text=True).strip()

@@ -163,9 +163,10 @@ class Scenario:
     def soak(self):
         """The soak's Indexed Job runs in three shards"""
         cluster = self.cluster
+        chaos = images.image(images.CHAOS, images.with_libraries(self.build / "chaos"), ["chaos"])
+        (cluster.work / "programs/images/chaos.tar").write_bytes(chaos)
+        cluster.await_images([images.CHAOS])
         for machine in cluster.members:
-            load = ["--namespace=k8s.io", "images", "import", "/opt/programs/chaos.tar"]
-            machine.run("ctr", f"--address={CONTAINERD}", *load, seconds=300)
             machine.path(SOAK_REPORTS).mkdir()
             machine.path(SOAK_REPORTS).chmod(0o777)
         name = cluster.call("POST", JOBS, self.soak_job())["metadata"]["name"]
