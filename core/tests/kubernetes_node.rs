@@ -1,7 +1,8 @@
 //! `quorate start --kubernetes` as a process, with shell scripts in place of the programs.
 
 use std::fs;
-use std::net::TcpListener;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -123,4 +124,51 @@ fn joiner_gets_the_keys_and_failing_programs_do_not_end_the_store() {
     let key = |node: &str| fs::read(home.join(node).join("kubernetes/etc/accounts.key")).unwrap();
     assert_eq!(key("quorate-data"), key("m2"));
     until(home, "kubeconfig", "\"name\": \"m2\"");
+}
+
+#[test]
+fn port_without_a_credential_closes_when_the_cluster_gets_kubernetes() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    install(&home.join("bin"), "1.34.3");
+    let run = |line: String| Running(quorate(home, &line).spawn().unwrap());
+    let [client, peer, other] = crate::ports::free_ports().map(|port| format!("127.0.0.1:{port}"));
+    let _plain = run(format!(
+        "start --name m1 --listen-client {client} --listen-peer {peer}"
+    ));
+    let invitation = until(home, "add-node", "quorate join ");
+    let join = invitation
+        .lines()
+        .find_map(|it| it.strip_prefix("quorate "));
+    let (second, ports) = ("--name m2 --data-dir m2", free_ports());
+    let (peer_flag, _) = ports.split_once(" --api-port").unwrap();
+    let join = format!(
+        "{} --prepare {second} {peer_flag} --listen-client {other}",
+        join.unwrap()
+    );
+    assert!(quorate(home, &join).status().unwrap().success());
+    let post = |path: &str, body: &str| {
+        let mut stream = TcpStream::connect(&client).unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(60)))
+            .unwrap();
+        let head = format!("Host: localhost\r\nContent-Length: {}", body.len());
+        write!(stream, "POST /v3/{path} HTTP/1.1\r\n{head}\r\n\r\n{body}").unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        (String::from_utf8_lossy(&status[9..]).into_owned(), stream)
+    };
+    let (status, mut watch) = post("watch", r#"{"create_request":{"key":"YQ=="}}"#);
+    assert_eq!(status, "200");
+
+    let _second = run(format!(
+        "start --kubernetes --pods no --kubernetes-dir bin {second} {ports}"
+    ));
+    until(
+        home,
+        "status --data-dir m2",
+        "client port refuses all calls",
+    );
+    assert_eq!(post("kv/put", r#"{"key":"YQ=="}"#).0, "403");
+    watch.read_to_end(&mut Vec::new()).expect("the watch ends");
 }

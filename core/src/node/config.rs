@@ -46,6 +46,9 @@ pub struct NodeConfig {
     pub timing: Timing,
     /// How the node authenticates clients of the etcd API.
     pub client_access: ClientAccess,
+    /// Whether the client port refuses all calls while the cluster has Kubernetes. That suits a
+    /// port that asks for no credential: whoever writes below `/registry` is root on every machine.
+    pub closes_under_kubernetes: bool,
     /// The keys of JSON Web Tokens. Without them users get tokens that the members sign.
     pub jwt: Option<Arc<Jwt>>,
     /// The most concurrent connections of clients.

@@ -32,6 +32,11 @@ impl NodeContext {
         self.replica.peers().identity()
     }
 
+    /// Whether the client port refuses all calls, because they would reach Kubernetes' objects.
+    pub(super) fn is_client_port_closed(&self) -> bool {
+        self.config.closes_under_kubernetes && self.replica.peers().view().kubernetes.is_some()
+    }
+
     /// Whether this node has a state that clients may read. A new standby has to catch up first.
     pub(super) fn has_state(&self) -> bool {
         self.record.holds_log()

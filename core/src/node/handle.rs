@@ -140,7 +140,10 @@ impl NodeHandle {
     /// The service for the calls about Kubernetes.
     pub(super) fn kubernetes(&self) -> Result<Arc<dyn Service>, Status> {
         let service = self.kubernetes.get().and_then(Weak::upgrade);
-        service.ok_or_else(|| Status::unavailable("this node does not run Kubernetes"))
+        service.ok_or_else(|| Status::unavailable(match self.context.is_client_port_closed() {
+true => "this node does not run Kubernetes, and its client port refuses all calls: restart it with --kubernetes",
+false => "this node does not run Kubernetes",
+}))
     }
 
     /// The ids of this node and its cluster.

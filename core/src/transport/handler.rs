@@ -111,4 +111,9 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Hears that the listener has cut or refused a connection for lack of room.
     fn note_listener_full(&self) {}
+
+    /// Completes when a connection that begins now must be cut, with its open calls.
+    fn access_withdrawn(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
 }

@@ -109,6 +109,9 @@ pub(super) async fn run(
         () = connection.memory.cut.notified() => {
             tracing::info!(listener, remote, "connection cut: it did not read its responses, and others needed the memory");
         }
+        () = session.server.handler.access_withdrawn() => {
+            tracing::info!(listener, remote, "connection cut: the port serves no calls any more");
+        }
         () = unauthorized => {
             tracing::info!(listener, remote, "connection cut: the peer is not authorized any more");
         }

@@ -29,6 +29,7 @@ pub(crate) fn config(data_dir: PathBuf, name: &str) -> NodeConfig {
         failure_domain: String::new(),
         timing: Timing::default(),
         client_access: ClientAccess::Anyone,
+        closes_under_kubernetes: true,
         policy: Policy::production(),
         jwt: None,
         max_client_connections: 64,

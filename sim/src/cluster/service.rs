@@ -282,6 +282,8 @@ pub(super) fn config(host: HostId, settings: &Settings) -> NodeConfig {
         failure_domain: settings.failure_domain.clone(),
         timing: settings.timing,
         client_access,
+        // The clients of a simulation are on other machines, also beside Kubernetes.
+        closes_under_kubernetes: false,
         policy: Policy {
             standbys: settings.standbys,
             ..Policy::production()

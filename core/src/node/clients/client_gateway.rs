@@ -251,6 +251,18 @@ impl Handler for ClientGateway {
         self.api.note_listener_full();
     }
 
+    fn access_withdrawn(&self) -> BoxFuture<'_, ()> {
+        let may_close =
+            self.node.config.closes_under_kubernetes && !self.node.is_client_port_closed();
+        Box::pin(async move {
+            if !may_close {
+                return std::future::pending().await;
+            }
+            let mut views = self.node.replica.peers().shared_view().subscribe();
+            let _ = views.wait_for(|view| view.kubernetes.is_some()).await;
+        })
+    }
+
     fn handle(
         self: Arc<Self>,
         connection: Arc<Connection>,
@@ -263,6 +275,15 @@ impl Handler for ClientGateway {
             return Box::pin(std::future::ready(not_found(&request)));
         };
         if let Some(refusal) = endpoint.refuse_large_headers(&request) {
+            return Box::pin(std::future::ready(refusal));
+        }
+        if matches!(endpoint, Endpoint::Grpc | Endpoint::Json) && self.node.is_client_port_closed()
+        {
+            let why = "this cluster runs Kubernetes, so a port that asks for no credential serves no calls";
+            let refusal = endpoint.translate(
+                request.uri().path(),
+                Status::permission_denied(why).into_http(),
+            );
             return Box::pin(std::future::ready(refusal));
         }
         if !self.node.forwards() || self.is_about_this_node(endpoint, request.uri().path()) {

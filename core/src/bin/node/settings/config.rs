@@ -122,9 +122,9 @@ impl Config {
             .into_iter()
             .map(|address| format!("{scheme}{address}"))
             .collect();
-        let warn = match &client_access {
-            ClientAccess::Anyone => !local,
-            ClientAccess::Tls(tls) => !local && tls.callers == Callers::Anyone,
+        let is_open = match &client_access {
+            ClientAccess::Anyone => true,
+            ClientAccess::Tls(tls) => tls.callers == Callers::Anyone,
             ClientAccess::SameUser => false,
         };
         let advertise_peer = errors.advertised("peer", settings.advertise_peer, peer);
@@ -171,6 +171,7 @@ impl Config {
             advertise_client,
             failure_domain,
             client_access,
+            closes_under_kubernetes: is_open,
             policy,
             timing: Timing::new(heartbeat),
             jwt,
@@ -189,7 +190,7 @@ impl Config {
         Ok(Self {
             node,
             log,
-            insecure_client: warn,
+            insecure_client: is_open && !local,
         })
     }
 }
