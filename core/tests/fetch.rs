@@ -96,7 +96,7 @@ impl Releases {
             Some("coredns") if fault == Fault::Replaced => archive("coredns backdoor"),
             Some("coredns") => archive("coredns"),
             Some("runc") => format!("{name} runc").into_bytes(),
-            _ => name.as_bytes().to_vec(),
+            _ => format!("# {name}").into_bytes(),
         };
         let file = self.files.entry(name.to_owned()).or_insert_with(create);
         file.clone()
@@ -139,7 +139,11 @@ impl Machine {
     fn fetch(&self, fault: Fault, arguments: &[&str]) -> Output {
         let mirror = Releases::serve(fault);
         let mut command = self.quorate(&["kubernetes", "fetch", "--mirror", &mirror]);
-        command.args(arguments).output().unwrap()
+        command
+            .arg("--trust-server")
+            .args(arguments)
+            .output()
+            .unwrap()
     }
 }
 
@@ -235,4 +239,46 @@ fn sums_never_come_over_the_network_in_plain_text() {
     let arguments = ["kubernetes", "fetch", "--mirror", "http://203.0.113.1:80"];
     let done = Machine::new().quorate(&arguments).output().unwrap();
     assert_refused(&done, 2, "--sums");
+}
+
+#[test]
+fn a_mirror_cannot_replace_a_file_whose_sum_is_carried() {
+    let (machine, mirror) = (Machine::new(), Releases::serve(Fault::None));
+    let done = machine
+        .quorate(&["kubernetes", "fetch", "--mirror", &mirror])
+        .output();
+    assert_refused(&done.unwrap(), 1, "has the sum");
+    assert!(files(&machine.programs()).is_empty());
+}
+
+#[test]
+fn start_fetches_only_with_consent_and_only_what_is_missing() {
+    let (machine, mirror) = (Machine::new(), Releases::serve(Fault::None));
+    fs::create_dir_all(machine.programs()).unwrap();
+    let tools = machine.0.path();
+    // The real `PATH` may have the programs of Kubernetes.
+    for name in ["curl", "kubectl"] {
+        std::os::unix::fs::symlink("/usr/bin/curl", tools.join(name)).unwrap();
+    }
+    let mut start = machine.quorate(&["start", "--kubernetes", "--pods", "no"]);
+    start
+        .env("PATH", tools)
+        .env("QUORATE_FETCH_MIRROR", mirror)
+        .env("QUORATE_FETCH_TRUST_SERVER", "true");
+    assert_refused(&start.output().unwrap(), 2, "Add --fetch");
+    assert!(files(&machine.programs()).is_empty());
+    // The server's files are no programs, so the start ends after the download.
+    assert_refused(
+        &start.arg("--fetch").output().unwrap(),
+        2,
+        "bin/kube-apiserver",
+    );
+    assert_eq!(
+        files(&machine.programs()),
+        [
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler"
+        ]
+    );
 }

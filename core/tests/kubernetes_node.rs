@@ -172,3 +172,22 @@ fn port_without_a_credential_closes_when_the_cluster_gets_kubernetes() {
     assert_eq!(post("kv/put", r#"{"key":"YQ=="}"#).0, "403");
     watch.read_to_end(&mut Vec::new()).expect("the watch ends");
 }
+
+#[test]
+fn reset_deletes_only_a_stopped_node_and_only_with_consent() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, data) = (home.path(), home.path().join("quorate-data"));
+    let code = |line| quorate(home, line).output().unwrap().status.code().unwrap();
+    install(&data.join("kubernetes/bin"), "1.34.3");
+    install(&home.join("kubernetes/bin"), "1.34.3");
+    let start = format!("start --kubernetes --pods no --name m1 {}", free_ports());
+    let node = Running(quorate(home, &start).spawn().unwrap());
+    until(home, "status", "kube-apiserver: has ended");
+    assert_eq!(code("reset --yes"), 5);
+    drop(node);
+    assert_eq!([code("reset"), code("reset --yes --data-dir .")], [0, 3]);
+    assert!(data.join("state.db").exists() && home.join("kubernetes").exists());
+    fs::write(data.join("backup.db"), "").unwrap();
+    until(home, "reset --yes", "backup.db is kept");
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+}

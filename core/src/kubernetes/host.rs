@@ -63,6 +63,8 @@ pub trait Process: Send + Sync {
     fn terminate(&mut self);
     /// Ends the program (SIGKILL).
     fn kill(&mut self);
+    /// Lets DNS outlive this value and the node, if the machine can. Its next start replaces it.
+    fn detach(&mut self) {}
     /// How the program has ended, with its last line of log. `None` while it runs.
     fn ended(&mut self) -> Option<String>;
 }

@@ -41,6 +41,8 @@ pub struct Pods {
     pub drop_ins: DropIns,
     /// The name of the pause image.
     pub pause_image: String,
+    /// The machine's memory in MiB.
+    pub memory_mib: u64,
     /// Whether systemd manages the cgroups.
     pub has_systemd: bool,
     /// Whether the node lacks the capability to lower OOM scores, as in a container.

@@ -125,6 +125,17 @@ SystemdCgroup = {systemd}
     );
 }
 
+/// What pods leave to the store and the programs. A kubelet ends if it is to reserve more memory
+/// than the machine has.
+fn reserved(machine: &Pods, is_worker: bool) -> Value {
+    let (cpu, memory_mib, disk) = match is_worker {
+        true => ("100m", 256, "256Mi"),
+        false => ("250m", 1024, "2Gi"),
+    };
+    let memory = format!("{}Mi", (machine.memory_mib / 2).min(memory_mib));
+    json!({"cpu": cpu, "memory": memory, "ephemeral-storage": disk, "pid": "1000"})
+}
+
 fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
     let (me, balancer) = (draft.me, draft.local.balancer());
     // The kubelet shows a reloaded certificate only to clients that send a name. The API server
@@ -145,6 +156,8 @@ fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
         "cgroupDriver": driver,
         "failCgroupV1": false,
         "failSwapOn": false,
+        "kubeReserved": reserved(machine, me.row.spare_only),
+        "podPidsLimit": 16_384,
         "makeIPTablesUtilChains": false,
         "tlsCertFile": serving,
         "tlsPrivateKeyFile": serving,

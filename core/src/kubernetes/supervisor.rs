@@ -35,7 +35,7 @@ const NETWORK_INTERVAL: Duration = Duration::from_secs(15);
 /// Why the supervisor ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The node stops. Pods, routes and keys stay.
+    /// The node stops. Pods, their DNS, routes and keys stay.
     Stopped,
     /// The node is no member any more. Pods, routes and keys are removed.
     Removed,
@@ -301,6 +301,11 @@ impl Supervisor {
                 "runtime",
                 &context.host.perform(MachineChange::RemovePods).await,
             );
+        }
+        if ending == Ending::Stopped
+            && let Some(mut dns) = self.processes.remove(&Program::Dns)
+        {
+            dns.detach();
         }
         self.stop(|_| true).await;
         if removes_pods {

@@ -1,7 +1,7 @@
 //! The command line as the user typed it, before validation.
 
 use crate::commands::admin::{client_cert, cluster, rotate_ca};
-use crate::commands::{demo, manuals, recover, restore, sql, start, status};
+use crate::commands::{demo, manuals, needs, recover, reset, restore, sql, start, status};
 use crate::exit::Failure;
 use crate::kubernetes;
 use crate::kubernetes::fetch;
@@ -77,6 +77,12 @@ pub(crate) enum Command {
     /// Make a new cluster from a snapshot of etcd or Quorate.
     #[command(long_about = restore::ABOUT)]
     Restore(restore::Arguments),
+    /// Delete this machine's node with its data and pods.
+    #[command(long_about = reset::ABOUT)]
+    Reset(reset::Arguments),
+    /// Say whether the node of a command runs Kubernetes.
+    #[command(hide = true, subcommand)]
+    Needs(needs::Command),
     /// Issue, list or revoke the certificates of clients on other machines.
     #[command(long_about = client_cert::ABOUT)]
     ClientCert(client_cert::Arguments),

@@ -25,7 +25,7 @@ mod machine;
 mod settings;
 
 use args::{Cli, Command};
-use commands::{admin, demo, manuals, recover, restore, sql, start, status};
+use commands::{admin, demo, manuals, needs, recover, reset, restore, sql, start, status};
 use quorate_cli::{client, exit, print, processes};
 use std::process::ExitCode;
 
@@ -57,6 +57,8 @@ fn main() -> ExitCode {
         Command::RemoveNode(arguments) => admin::cluster::remove_node(arguments),
         Command::Recover(arguments) => recover::run(&arguments),
         Command::Restore(arguments) => restore::run(arguments),
+        Command::Reset(arguments) => reset::run(&arguments),
+        Command::Needs(command) => needs::run(command),
         Command::ClientCert(arguments) => admin::client_cert::run(&arguments),
         Command::RotateCa(arguments) => admin::rotate_ca::run(&arguments),
         Command::Leave(arguments) => admin::cluster::leave(&arguments),

@@ -66,21 +66,28 @@ impl LineSource {
     /// # Errors
     /// When the source cannot be read, or holds no join line.
     pub(crate) fn read(&self) -> Result<JoinLine, Failure> {
-        let typed = self.line.as_ref().map(|line| line.0.as_str());
-        let typed = typed.filter(|line| *line != INPUT);
-        let text = match (typed, &self.line_file) {
-            (Some(line), _) => line.to_owned(),
-            (None, Some(path)) => fs::read_to_string(path).context(Exit::Usage, path.display())?,
-            (None, None) => {
-                io::read_to_string(io::stdin()).context(Exit::Usage, "reading the join line")?
-            }
-        };
-        let line = JoinLine::parse(&text);
+        let line = JoinLine::parse(&self.text()?);
         let line = line.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
-        if let Some(Err(error)) = typed.map(execute_without) {
+        if let Some(Err(error)) = self.typed().map(execute_without) {
             eprintln!("warning: the join line stays in the list of processes: {error}");
         }
         Ok(line)
+    }
+
+    /// The text of the source.
+    pub(super) fn text(&self) -> Result<String, Failure> {
+        match (self.typed(), &self.line_file) {
+            (Some(line), _) => Ok(line.to_owned()),
+            (None, Some(path)) => fs::read_to_string(path).context(Exit::Usage, path.display()),
+            (None, None) => {
+                io::read_to_string(io::stdin()).context(Exit::Usage, "reading the join line")
+            }
+        }
+    }
+
+    fn typed(&self) -> Option<&str> {
+        let typed = self.line.as_ref().map(|line| line.0.as_str());
+        typed.filter(|line| *line != INPUT)
     }
 }
 

@@ -47,9 +47,9 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N")]
     revision: Option<i64>,
     #[command(flatten)]
-    file: ConfigFile,
+    pub(super) file: ConfigFile,
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
 }
 
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {

@@ -69,7 +69,7 @@ argument stands in the list of processes only for a moment.";
 #[derive(Debug, Args)]
 pub(crate) struct StartArguments {
     #[command(flatten)]
-    file: ConfigFile,
+    pub(super) file: ConfigFile,
     /// Create a new cluster in a directory that is missing or empty.
     #[arg(long, conflicts_with = "existing")]
     bootstrap: bool,
@@ -80,14 +80,14 @@ pub(crate) struct StartArguments {
     #[arg(long, conflicts_with = "existing")]
     prepare: bool,
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
 }
 
 /// `quorate join`
 #[derive(Debug, Args)]
 pub(crate) struct JoinArguments {
     #[command(flatten)]
-    line: LineSource,
+    pub(super) line: LineSource,
     /// The role that the node asks for; its token may allow less.
     #[arg(long, value_enum, default_value_t = Role::Any)]
     role: Role,
@@ -106,9 +106,9 @@ pub(crate) struct JoinArguments {
     #[arg(long, default_value = "60s", value_parser = span)]
     timeout: Duration,
     #[command(flatten)]
-    file: ConfigFile,
+    pub(super) file: ConfigFile,
     #[command(flatten)]
-    settings: Settings,
+    pub(super) settings: Settings,
 }
 
 /// The configuration file.

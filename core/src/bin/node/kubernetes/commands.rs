@@ -74,6 +74,7 @@ pub(crate) fn kubectl(arguments: &ToolArguments) -> Result<(), Failure> {
     let linked = Some(directory.join(KUBECTL_LINK)).filter(|link| link.is_file());
     let kubectl = linked.or_else(|| programs.search("kubectl"));
     let kubectl = kubectl.ok_or_else(|| Failure::new(Exit::Failed, "kubectl is not in PATH"))?;
+    trust::check(&kubectl)?;
     let mut command = Command::new(&kubectl);
     let error = command
         .args(&arguments.arguments)

@@ -5,18 +5,19 @@
 //! file has passed.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use quorate::membership::Address;
 use quorate::storage::data_dir::KUBERNETES;
 use sha2::{Digest as _, Sha256};
 
 use crate::commands::admin::cluster::Target;
 use crate::exit::{Context, Exit, Failure};
+use crate::kubernetes::programs::Programs;
 use crate::kubernetes::releases::{self, Download, KUBERNETES_VERSION, sum_of};
 use crate::kubernetes::trust;
 use crate::print::say;
@@ -26,9 +27,10 @@ const ABOUT: &str = "\
 Download the programs of a Kubernetes node from the releases of their makers.
 
 These are Kubernetes, containerd, runc, the CNI plugins and CoreDNS. Each file must have the \
-SHA-256 sum that its maker publishes beside it. That finds a damaged download, but not a server \
-that lies. Against that, give sums that you trust with --sums. The command prints the sums in the \
-same format, so the output on one machine can serve as --sums on the others.
+SHA-256 sum that this program carries. The command names the files without such a sum, and takes \
+the one that the server publishes. That finds a damaged download, but not a server that lies. \
+Against that, give sums that you trust with --sums. The command prints the sums in the same \
+format, so the output on one machine can serve as --sums on the others.
 
 Nothing is installed unless every file passes. A running node uses the new programs after its next \
 start. The command needs curl and tar. It does not fetch nft, ip or the pause image.";
@@ -52,11 +54,24 @@ pub(crate) struct Arguments {
     /// Where the programs go [default: kubernetes/bin in the data directory]
     #[arg(long, env = "QUORATE_KUBERNETES_DIR", value_name = "DIR")]
     kubernetes_dir: Option<PathBuf>,
-    /// Take the sums from this file, in the format of sha256sum, instead of the makers' servers.
-    #[arg(long, value_name = "FILE")]
+    /// The processor that the programs are for [default: this machine's]
+    #[arg(long, value_parser = ["amd64", "arm64"])]
+    architecture: Option<String>,
+    #[command(flatten)]
+    source: Source,
+}
+
+/// Where files and sums come from. `start` and `join` read only the variables.
+#[derive(Debug, Parser)]
+struct Source {
+    /// Take all sums from this file, in the format of sha256sum.
+    #[arg(long, env = "QUORATE_FETCH_SUMS", value_name = "FILE")]
     sums: Option<PathBuf>,
+    /// Without --sums, take all sums from the server, as for a mirror with your own builds.
+    #[arg(long, env = "QUORATE_FETCH_TRUST_SERVER")]
+    trust_server: bool,
     /// Download from URL/HOST/PATH instead of the makers' `https://HOST/PATH`.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, env = "QUORATE_FETCH_MIRROR", value_name = "URL")]
     mirror: Option<String>,
 }
 
@@ -68,15 +83,98 @@ const LARGEST_SUMS: u64 = 64 << 10;
 /// `quorate kubernetes`
 pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
     let KubernetesCommand::Fetch(arguments) = command;
-    let architecture = releases::architecture()?;
-    let downloads = releases::downloads(&arguments.version, architecture);
-    let server = Server::new(arguments.mirror.as_deref(), arguments.sums.is_some())?;
-    let sums = match &arguments.sums {
-        Some(file) => given_sums(file, &downloads)?,
-        None => server.published_sums(&downloads)?,
+    let architecture = match &arguments.architecture {
+        Some(typed) => typed,
+        None => releases::architecture()?,
     };
-    let directory = create_directory(arguments)?;
-    let staging = Staging::create(&directory)?;
+    let downloads = releases::downloads(&arguments.version, architecture);
+    // A data directory is private.
+    let (directory, mode) = match &arguments.kubernetes_dir {
+        Some(directory) => (directory.clone(), 0o755),
+        None => (
+            arguments.target.data_dir.join(KUBERNETES).join("bin"),
+            0o700,
+        ),
+    };
+    let sums = fetch(&downloads, &arguments.source, &directory, mode)?;
+    for (download, sum) in downloads.iter().zip(&sums) {
+        say!("{sum}  {}", download.location());
+    }
+    Ok(())
+}
+
+/// Downloads the missing `programs` into the node's `directory`, if the operator agrees. `minor` is
+/// the version of the cluster, or 0.
+///
+/// # Errors
+/// When a download fails, or the cluster needs another version than the default.
+pub(super) fn offer(
+    programs: &Programs,
+    directory: &Path,
+    minor: u32,
+    agrees: Option<bool>,
+) -> Result<(), Failure> {
+    let all = releases::architecture().map(|it| releases::downloads(KUBERNETES_VERSION, it));
+    let mut downloads = all.unwrap_or_default();
+    downloads.retain(|it| {
+        it.programs
+            .iter()
+            .any(|it| programs.missing().any(|name| *name == it.installed))
+    });
+    let files = Vec::from_iter(downloads.iter().map(|it| it.file.as_str())).join(", ");
+    if files.contains("kube")
+        && minor != 0
+        && !KUBERNETES_VERSION.starts_with(&format!("1.{minor}."))
+    {
+        let advice = format!(
+            "--fetch would get Kubernetes {KUBERNETES_VERSION}: run `quorate kubernetes fetch 1.{minor}.PATCH` with the cluster's version"
+        );
+        return Err(Failure::new(Exit::Usage, advice));
+    }
+    let question = format!("Kubernetes {KUBERNETES_VERSION} needs {files}.\nDownload them?");
+    if !downloads.is_empty() && agrees.unwrap_or_else(|| ask(&question)) {
+        let source = Source::try_parse_from(["fetch"]).context(Exit::Usage, "QUORATE_FETCH_*")?;
+        fetch(&downloads, &source, &directory.join("bin"), 0o700)?;
+    }
+    Ok(())
+}
+
+/// Whether somebody at the terminal says yes. The standard input may hold a join line.
+fn ask(question: &str) -> bool {
+    let Some(terminal) = File::open("/dev/tty")
+        .ok()
+        .filter(|_| io::stderr().is_terminal())
+    else {
+        return false;
+    };
+    eprint!("{question} [Y/n] ");
+    let line = io::BufReader::new(terminal)
+        .lines()
+        .next()
+        .and_then(Result::ok);
+    line.is_some_and(|line| ["", "y", "yes"].contains(&line.trim().to_lowercase().as_str()))
+}
+
+/// Installs the programs of `downloads` in a directory that is created with `mode`. Returns the sum
+/// of each download.
+fn fetch(
+    downloads: &[Download],
+    source: &Source,
+    directory: &Path,
+    mode: u32,
+) -> Result<Vec<String>, Failure> {
+    let server = Server::new(source.mirror.as_deref(), source.sums.is_some())?;
+    let sums = match &source.sums {
+        Some(file) => given_sums(file, downloads)?,
+        None => server.sums(downloads, source.trust_server)?,
+    };
+    let created = DirBuilder::new()
+        .recursive(true)
+        .mode(mode)
+        .create(directory);
+    created.context(Exit::Failed, directory.display())?;
+    trust::check(directory)?;
+    let staging = Staging::create(directory)?;
     for (download, expected) in downloads.iter().zip(&sums) {
         eprintln!("fetching {}", server.url(&download.location()));
         let folder = staging.folder(download);
@@ -84,7 +182,7 @@ pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
         let file = folder.join(&download.file);
         let mut sink = File::create(&file).context(Exit::Failed, file.display())?;
         let fetched = copy_output(
-            &mut server.curl(&download.location()),
+            &mut server.curl(&download.location())?,
             LARGEST_FILE,
             &mut sink,
         );
@@ -99,18 +197,15 @@ pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
         }
         staging.unpack(download)?;
     }
-    for download in &downloads {
+    for download in downloads {
         for program in &download.programs {
             let from = staging.folder(download).join(&program.source);
             let to = directory.join(&program.installed);
             install(&from, &to).context(Exit::Failed, to.display())?;
         }
     }
-    for (download, sum) in downloads.iter().zip(&sums) {
-        say!("{sum}  {}", download.file);
-    }
     eprintln!("The programs are in {}.", directory.display());
-    Ok(())
+    Ok(sums)
 }
 
 /// The sum of each download, from the operator's file.
@@ -127,20 +222,6 @@ fn given_sums(file: &Path, downloads: &[Download]) -> Result<Vec<String>, Failur
         true => Ok(sums),
         false => Err(Failure::usage(&missing)),
     }
-}
-
-/// Creates the directory of the programs. A data directory is private.
-fn create_directory(arguments: &Arguments) -> Result<PathBuf, Failure> {
-    let inner = Path::new(KUBERNETES).join("bin");
-    let (directory, mode) = match &arguments.kubernetes_dir {
-        Some(directory) => (directory.clone(), 0o755),
-        None => (arguments.target.data_dir.join(inner), 0o700),
-    };
-    let mut builder = DirBuilder::new();
-    let created = builder.recursive(true).mode(mode).create(&directory);
-    created.context(Exit::Failed, directory.display())?;
-    trust::check(&directory)?;
-    Ok(directory)
 }
 
 /// The makers' servers, or a mirror of them.
@@ -173,21 +254,21 @@ impl Server {
         format!("{}{location}", self.prefix)
     }
 
-    fn curl(&self, location: &str) -> Command {
-        let mut curl = Command::new("curl");
+    fn curl(&self, location: &str) -> Result<Command, Failure> {
+        let mut curl = tool("curl")?;
         curl.args(["--fail", "--silent", "--show-error", "--location"])
             .args(["--proto", self.protocols, "--proto-redir", self.protocols])
             .args(["--connect-timeout", "30", "--speed-time", "60"])
             .arg(self.url(location));
-        curl
+        Ok(curl)
     }
 
-    /// The sum of each download, from the file that its maker publishes beside it.
-    fn published_sums(&self, downloads: &[Download]) -> Result<Vec<String>, Failure> {
+    /// The sum of each download: the carried one, or else the one that is published beside it.
+    fn sums(&self, downloads: &[Download], is_trusted: bool) -> Result<Vec<String>, Failure> {
         let published = |download: &Download| -> Result<String, Failure> {
             let location = download.sums_location();
             let mut text = Vec::new();
-            let fetched = copy_output(&mut self.curl(&location), LARGEST_SUMS, &mut text);
+            let fetched = copy_output(&mut self.curl(&location)?, LARGEST_SUMS, &mut text);
             fetched.context(Exit::Unreachable, self.url(&location))?;
             let text = String::from_utf8_lossy(&text);
             // Kubernetes publishes the bare sum.
@@ -197,7 +278,16 @@ impl Server {
                 Failure::new(Exit::Failed, format!("{url} has no sum for {name}"))
             })
         };
-        downloads.iter().map(published).collect()
+        let carried = |download: &Download| download.carried_sum().filter(|_| !is_trusted);
+        let others = downloads.iter().filter(|it| carried(it).is_none());
+        let others = Vec::from_iter(others.map(|it| it.file.as_str())).join(", ");
+        if !others.is_empty() {
+            eprintln!("No sum of this program checks {others}. The server's sums are used.");
+        }
+        downloads
+            .iter()
+            .map(|it| carried(it).map_or_else(|| published(it), Ok))
+            .collect()
     }
 }
 
@@ -228,13 +318,10 @@ impl Staging {
     fn unpack(&self, download: &Download) -> Result<(), Failure> {
         let folder = self.folder(download);
         if download.is_archive() {
-            let mut tar = Command::new("tar");
+            let mut tar = tool("tar")?;
             tar.args(["--no-same-owner", "-xzf", download.file.as_str()]);
             let unpacked = tar.current_dir(&folder).stdin(Stdio::null()).status();
-            if !unpacked
-                .context(Exit::Failed, "cannot run tar (package tar)")?
-                .success()
-            {
+            if !unpacked.context(Exit::Failed, "cannot run tar")?.success() {
                 let message = format!("{} is no archive: nothing was installed", download.file);
                 return Err(Failure::new(Exit::Failed, message));
             }
@@ -256,6 +343,14 @@ impl Drop for Staging {
         // Remains cost only space.
         let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+fn tool(name: &str) -> Result<Command, Failure> {
+    let command = Programs::of_path().command(name);
+    command.context(
+        Exit::Failed,
+        format!("the download needs the package {name}"),
+    )
 }
 
 fn install(from: &Path, to: &Path) -> io::Result<()> {
@@ -290,7 +385,7 @@ fn copy_output(command: &mut Command, limit: u64, sink: &mut impl io::Write) -> 
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let missing = |error| io::Error::other(format!("cannot run {tool} (package {tool}): {error}"));
+    let missing = |error| io::Error::other(format!("cannot run {tool}: {error}"));
     let mut child = command.spawn().map_err(missing)?;
     let output = child.stdout.take().expect("the output is piped");
     // The tool ends when its pipe is closed.

@@ -51,10 +51,10 @@ impl Host for RealHost {
         manifest: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let file = self.programs.found("kubectl");
-            let file = file.ok_or_else(|| Error::NeedsOperator("kubectl is missing".to_owned()))?;
+            let command = self.programs.command("kubectl");
+            let command = command.map_err(|error| Error::NeedsOperator(error.to_string()))?;
             let directory = self.logs.with_file_name("");
-            super::kubectl::run(std::process::Command::new(file), &directory, line, manifest).await
+            super::kubectl::run(command, &directory, line, manifest).await
         })
     }
 
@@ -64,6 +64,11 @@ impl Host for RealHost {
 
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
         let programs = Arc::clone(&self.programs);
+        if change == MachineChange::RemoveNetwork {
+            // The server of an earlier start may not have been replaced yet.
+            super::survivors::kill_dns(None);
+            let _ = std::fs::remove_dir_all(self.logs.with_file_name(super::account::COPIES));
+        }
         Box::pin(async move {
             let job = tokio::task::spawn_blocking(move || changes::perform(&programs, &change));
             let done = tokio::time::timeout(CHANGE_TIMEOUT, job).await;

@@ -21,6 +21,33 @@ pub(super) fn address(preferred: Option<IpAddr>) -> Option<Ipv4Addr> {
     }
 }
 
+/// The machine's memory in MiB, or 0 if it is unknown.
+pub(super) fn memory_mib() -> u64 {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kib = text
+        .split_whitespace()
+        .nth(1)
+        .and_then(|it| it.parse().ok());
+    kib.unwrap_or(0) / 1024
+}
+
+/// A message for each cgroup controller that the kubelet needs and the kernel does not offer.
+pub(super) fn missing_controllers() -> Vec<String> {
+    let offered = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_else(|_| {
+        // The last column of cgroup v1's table says whether a controller is enabled.
+        let table = fs::read_to_string("/proc/cgroups").unwrap_or_default();
+        Vec::from_iter(table.lines().filter(|line| line.ends_with('1'))).join(" ")
+    });
+    let needed = ["cpu", "cpuset", "memory", "pids"].into_iter();
+    let missing = needed.filter(|name| !offered.split_whitespace().any(|it| it == *name));
+    let message = |name| {
+        format!(
+            "pods need the cgroup controller {name}: take cgroup_disable={name} from the kernel's command line, or on a Raspberry Pi add cgroup_enable={name} to /boot/firmware/cmdline.txt, and reboot"
+        )
+    };
+    missing.map(message).collect()
+}
+
 pub(super) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }

@@ -5,12 +5,16 @@
 //! * `programs`: finds the programs, and reads their versions
 //! * `drop_ins`, `images`: the operator's folders of settings and of images
 //! * `machine`: facts about the machine
-//! * `trust`: the directories from which root may run programs
+//! * `trust`: the files that root may run
+//! * `account`: the users and the files of programs without root
+//! * `survivors`: the processes that outlive a node
+//! * `remains`: removes what pods have left on a machine
 //! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `changes`
 //! * `kubectl`: runs kubectl for the node
 //! * `addons`: `enable` and `disable`
 //! * `commands`: `kubectl`, `ctr`, `kubeconfig` and `rotate-kubernetes-keys`
 
+mod account;
 pub(crate) mod addons;
 mod changes;
 pub(crate) mod commands;
@@ -25,6 +29,8 @@ mod preflight;
 pub(crate) mod process;
 mod programs;
 mod releases;
+pub(crate) mod remains;
+mod survivors;
 mod trust;
 
 use std::sync::Arc;
@@ -37,7 +43,7 @@ use serde::Deserialize;
 
 use crate::exit::{Context, Exit, Failure};
 use host::RealHost;
-pub(crate) use preflight::{Joining, configure};
+pub(crate) use preflight::{Joining, configure, has_kubernetes};
 use programs::Programs;
 
 /// Whether a node runs pods.

@@ -1,5 +1,5 @@
 //! Checks the settings of Kubernetes and the machine, and names every error at once. It changes
-//! nothing.
+//! nothing, unless the operator lets it fetch missing programs.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener};
@@ -18,6 +18,7 @@ use quorate::tls::PeerIdentity;
 use super::programs::Programs;
 use super::{Checked, PodNetwork, RunsPods, Timers, machine};
 use crate::exit::{Context, Exit, Failure};
+use crate::machine::installed;
 use crate::settings::Settings;
 use crate::settings::config::{Config, DEFAULT_DATA_DIR};
 
@@ -45,6 +46,8 @@ struct Known {
     hint: Option<KubernetesHint>,
     settings: Option<KubernetesSettings>,
     seat: Option<Seat>,
+    /// A member keeps the name with which it has joined.
+    name: Option<String>,
     is_worker: bool,
     address: Option<IpAddr>,
 }
@@ -67,10 +70,16 @@ impl Known {
             hint,
             settings,
             seat,
+            name: kept.view.members.get(&me).map(|row| row.name.clone()),
             address: seat.map(|seat| Ipv4Addr::from(seat.address).into()),
             is_worker: kept.view.members.get(&me).is_some_and(|row| row.spare_only),
         })
     }
+}
+
+/// Whether the node in this directory knows that its cluster has Kubernetes.
+pub(crate) fn has_kubernetes(data_dir: &Path) -> bool {
+    Known::stored(data_dir).is_some_and(|known| known.hint.is_some())
 }
 
 /// Checks all settings of a node. It runs Kubernetes if `--kubernetes` says so or its cluster does.
@@ -124,6 +133,7 @@ pub(crate) fn configure(
         );
     }
     settings.listen_client = Some(format!("unix:{}", socket.display()));
+    settings.kubernetes = Some(true);
     let config = Config::check(settings.clone())?;
     let programs = Programs::new(settings.kubernetes_dir.as_deref(), &directory);
     let mut preflight = Preflight {
@@ -133,7 +143,7 @@ pub(crate) fn configure(
         errors: Vec::new(),
     };
     let local = preflight.local(directory, &socket, joining.is_some());
-    if let Err(error) = check_name(&config.node.name) {
+    if let Err(error) = check_name(preflight.known.name.as_ref().unwrap_or(&config.node.name)) {
         preflight.errors.push(format!("--name {error}"));
     }
     let address = local.address(&config.node.advertise_peer);
@@ -205,6 +215,9 @@ impl Preflight {
             self.errors
                 .push("a worker with --pods no would run nothing".to_owned());
         }
+        if let Err(error) = self.fetch_missing(&directory, has_pods) {
+            self.errors.push(error.to_string());
+        }
         if !is_worker {
             self.programs.require_control_plane();
         }
@@ -275,17 +288,40 @@ impl Preflight {
         cluster
     }
 
+    /// Offers to download the missing programs, unless the start would fail anyway.
+    fn fetch_missing(&mut self, directory: &Path, has_pods: bool) -> Result<(), Failure> {
+        let mut needed = self.programs.clone();
+        if !self.known.is_worker {
+            needed.require_control_plane();
+        }
+        if has_pods {
+            needed.require_pods();
+            needed.require_plugins();
+        }
+        if self.errors.is_empty() && (!has_pods || rustix::process::geteuid().is_root()) {
+            let minor = self.known.hint.map_or(0, |hint| hint.api_minor);
+            super::fetch::offer(&needed, directory, minor, self.settings.fetch)?;
+            self.programs = Programs::new(self.settings.kubernetes_dir.as_deref(), directory)?;
+        }
+        Ok(())
+    }
+
     fn pods(&mut self) -> Pods {
         if !rustix::process::geteuid().is_root() {
-            self.errors
-                .push("pods need root: run this command with sudo".to_owned());
+            let way_out = match installed::is_service() {
+                true => "run `quoratectl start --kubernetes` as root",
+                false => "run this command with sudo",
+            };
+            self.errors.push(format!("pods need root: {way_out}"));
         }
+        self.errors.extend(machine::missing_controllers());
         self.programs.require_pods();
         Pods {
             minor: 0,
             plugins: self.programs.require_plugins().unwrap_or_default(),
             drop_ins: super::drop_ins::read(),
             pause_image: self.programs.pause_image(),
+            memory_mib: machine::memory_mib(),
             has_systemd: machine::has_systemd(),
             is_confined: machine::is_confined(),
             resolver: machine::resolver(),

@@ -2,7 +2,7 @@
 //!
 //! A program must end with the node, or the next start would run it twice. Only the child can ask
 //! the kernel for that. So the node starts `quorate supervised`, which asks, and then becomes the
-//! program.
+//! program. Only DNS stays, as `survivors` explains.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -18,7 +18,9 @@ use quorate::kubernetes::host::{Process, Program};
 use rustix::fs::Mode;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal, umask};
 
+use super::account::{self, Copies, DNS_USER};
 use super::programs::Programs;
+use super::survivors;
 use crate::exit::{Context, Exit, Failure};
 
 /// A log file of this size is moved to `NAME.log.1`.
@@ -32,6 +34,9 @@ const TAIL_BYTES: u64 = 1024;
 pub(crate) struct Arguments {
     /// The process id of the node.
     parent: u32,
+    /// The user and the group of the program.
+    #[arg(long)]
+    user: Option<u32>,
     /// The program's file.
     program: PathBuf,
     /// Its arguments.
@@ -41,7 +46,16 @@ pub(crate) struct Arguments {
 
 /// Becomes the program. Returns only with an error.
 pub(crate) fn become_program(arguments: &Arguments) -> Result<(), Failure> {
-    let asked = set_parent_process_death_signal(Some(Signal::KILL));
+    // The service's higher priority is meant for the store, and pods would inherit it.
+    if rustix::process::getpriority_process(None).is_ok_and(|nice| nice < 0) {
+        let _ = rustix::process::setpriority_process(None, 0);
+    }
+    // A change of the user clears the signal, so it comes first.
+    if let Some(user) = arguments.user {
+        account::become_user(user).context(Exit::Failed, format!("becoming the user {user}"))?;
+    }
+    let signal = (arguments.user != Some(DNS_USER)).then_some(Signal::KILL);
+    let asked = set_parent_process_death_signal(signal);
     asked.context(Exit::Failed, "asking to end with the node")?;
     if std::os::unix::process::parent_id() != arguments.parent {
         return Err(Failure::new(Exit::Failed, "the node has ended"));
@@ -56,10 +70,14 @@ pub(crate) fn become_program(arguments: &Arguments) -> Result<(), Failure> {
 
 /// A running program.
 pub(super) struct Child {
-    /// `None` only while this value is dropped.
+    /// `None` once the program is detached, and while this value is dropped.
     child: Option<std::process::Child>,
     log: PathBuf,
     log_checked: Instant,
+    /// The files of a program without root.
+    copies: Option<Copies>,
+    /// Whether this is a DNS server that has not ended the earlier ones yet.
+    takes_over: bool,
 }
 
 impl Child {
@@ -71,16 +89,29 @@ impl Child {
         arguments: &[String],
         logs: &Path,
     ) -> io::Result<Self> {
-        let file = programs
-            .found(program.name())
-            .ok_or(io::ErrorKind::NotFound)?;
+        let file = programs.file(program.name())?;
+        if matches!(
+            program,
+            Program::Containerd | Program::Kubelet | Program::Proxy
+        ) {
+            programs.check_helpers()?;
+        }
         fs::create_dir_all(logs)?;
         let log = logs.join(format!("{program}.log"));
         rotate_log(&log);
         let output = OpenOptions::new().create(true).append(true).open(&log)?;
         let mut command = Command::new("/proc/self/exe");
+        command.args(["supervised", &std::process::id().to_string()]);
+        let (mut arguments, mut copies) = (arguments.to_vec(), None);
+        if let Some(user) = account::user(program) {
+            let created = Copies::create(&logs.with_file_name(""), program, user, &mut arguments)?;
+            command
+                .arg(format!("--user={user}"))
+                .current_dir(&created.home)
+                .env_remove("HOME");
+            copies = Some(created);
+        }
         command
-            .args(["supervised", &std::process::id().to_string()])
             .arg(file)
             .arg("--")
             .args(arguments)
@@ -104,6 +135,8 @@ impl Child {
             child: Some(command.spawn()?),
             log,
             log_checked: Instant::now(),
+            copies,
+            takes_over: program == Program::Dns,
         })
     }
 
@@ -126,10 +159,21 @@ impl Process for Child {
         self.signal(Signal::KILL);
     }
 
+    fn detach(&mut self) {
+        (self.child, self.copies) = (None, None);
+    }
+
     fn ended(&mut self) -> Option<String> {
+        if self.takes_over && survivors::serves_dns(self.child.as_ref()?.id()) {
+            self.takes_over = false;
+            survivors::kill_dns(self.child.as_ref().map(Pid::from_child));
+        }
         let Some(status) = self.child.as_mut()?.try_wait().ok()? else {
             if self.log_checked.elapsed() >= LOG_INTERVAL {
                 self.log_checked = Instant::now();
+                if let Some(Err(error)) = self.copies.as_ref().map(Copies::refresh) {
+                    tracing::warn!(%error, "a program without root lacks a changed file");
+                }
                 let log = self.log.clone();
                 drop(tokio::task::spawn_blocking(move || rotate_log(&log)));
             }
@@ -146,6 +190,9 @@ impl Process for Child {
 impl Drop for Child {
     fn drop(&mut self) {
         self.kill();
+        if let Some(copies) = &self.copies {
+            copies.remove();
+        }
         // A process may take long to end, and the runtime's thread must not wait for that.
         if let Some(mut child) = self.child.take()
             && matches!(child.try_wait(), Ok(None))

@@ -1,7 +1,10 @@
 //! Finds the programs of Kubernetes. Nothing here downloads.
+//!
+//! [`Programs::file`] is the only source of a file to run, and checks it at each call.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -37,6 +40,9 @@ const PODS: [Package; 6] = [
 const PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
 /// Where packages install the CNI plugins.
 const PLUGIN_FOLDERS: [&str; 3] = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"];
+/// What containerd, the kubelet, kube-proxy and the CNI plugins look for in `PATH`.
+const HELPERS: &str = "containerd-shim-runc-v2 runc nft iptables ip6tables conntrack modprobe \
+    mount umount losetup systemd-run apparmor_parser unpigz igzip getsubids";
 const DEFAULT_PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
 
 /// The link to the folder that `--kubernetes-dir` last named, in the node's directory.
@@ -45,17 +51,22 @@ const CHOSEN_LINK: &str = "chosen";
 pub(super) const KUBECTL_LINK: &str = "kubectl";
 
 /// The programs that were found, and where.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Programs {
     chosen: Option<PathBuf>,
     /// The folders that exist and are searched before `PATH`.
     own: Vec<PathBuf>,
     /// The same folders for the operator, with those that do not exist.
     shown: String,
+    /// The folders of `PATH` that no other user can change, and the rest.
     path: Vec<PathBuf>,
+    untrusted_path: Vec<PathBuf>,
+    plugins: Option<PathBuf>,
     found: BTreeMap<&'static str, PathBuf>,
-    /// A line for each package with a missing program.
-    missing: Vec<String>,
+    /// Each package with its missing programs.
+    missing: Vec<(&'static str, Vec<String>)>,
+    /// A line for each file that another user can change.
+    refused: Vec<String>,
 }
 
 impl Programs {
@@ -77,18 +88,25 @@ impl Programs {
                 own.push(folder);
             }
         }
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let path = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
         Ok(Self {
             chosen,
             own,
             shown: shown.join(" or "),
-            path: path
-                .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
-                .collect(),
-            found: BTreeMap::new(),
-            missing: Vec::new(),
+            ..Self::of_path()
         })
+    }
+
+    /// Searches only in `PATH`.
+    pub(super) fn of_path() -> Self {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
+        let path = path.chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+        let (path, untrusted_path) = path.partition(|it| matches!(trust::check(it), Ok(true)));
+        Self {
+            path,
+            untrusted_path,
+            ..Self::default()
+        }
     }
 
     /// Leaves links in the node's `directory`, so that later commands need no `--kubernetes-dir`.
@@ -107,10 +125,62 @@ impl Programs {
         Ok(())
     }
 
-    /// The first executable file of this name.
+    /// The file that was required under this name, or else the first executable one.
+    ///
+    /// # Errors
+    /// `NotFound` without such a file, and `PermissionDenied` if another user can change it.
+    pub(super) fn file(&self, name: &str) -> io::Result<PathBuf> {
+        let folders = self
+            .own
+            .iter()
+            .chain(&self.path)
+            .chain(&self.untrusted_path);
+        let files = self.found.get(name).cloned().into_iter();
+        let mut files = files.chain(folders.map(|it| it.join(name)));
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{name} is missing"));
+        trusted(files.find(|it| is_executable(it)).ok_or_else(missing)?)
+    }
+
+    /// As [`Self::file`], for a program that a machine may lack.
     pub(super) fn search(&self, name: &str) -> Option<PathBuf> {
-        let folders = self.own.iter().chain(&self.path);
-        folders.map(|it| it.join(name)).find(|it| is_executable(it))
+        self.file(name).ok()
+    }
+
+    /// A command that runs this program without input.
+    ///
+    /// # Errors
+    /// As [`Self::file`].
+    pub(super) fn command(&self, name: &str) -> io::Result<Command> {
+        let mut command = Command::new(self.file(name)?);
+        command.env("PATH", self.search_path()).stdin(Stdio::null());
+        Ok(command)
+    }
+
+    /// Checks the files that the programs of pods run or import by themselves.
+    ///
+    /// # Errors
+    /// With the first one that another user can change.
+    pub(super) fn check_helpers(&self) -> io::Result<()> {
+        let listed = self
+            .own
+            .iter()
+            .chain(&self.plugins)
+            .flat_map(std::fs::read_dir);
+        let listed = listed.flatten().flatten().map(|entry| entry.path());
+        let named = self
+            .path
+            .iter()
+            .flat_map(|it| HELPERS.split(' ').map(|name| it.join(name)));
+        let files = listed.chain(named).filter(|file| is_executable(file));
+        files
+            .chain(self.pause_archive())
+            .try_for_each(|file| trusted(file).map(drop))
+    }
+
+    /// The folders that may have a folder `images`.
+    pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
+        let beside = self.found("kubelet").and_then(Path::parent);
+        self.own.iter().map(PathBuf::as_path).chain(beside)
     }
 
     /// The folders that may have a folder `images`.
@@ -136,14 +206,16 @@ impl Programs {
         for &(package, names) in packages {
             let mut missing = Vec::new();
             for &name in names {
-                match self.search(name) {
-                    Some(file) => drop(self.found.insert(name, file)),
-                    None => missing.push(name),
+                match self.file(name) {
+                    Ok(file) => drop(self.found.insert(name, file)),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        missing.push(name.to_owned())
+                    }
+                    Err(error) => self.refused.push(error.to_string()),
                 }
             }
             if !missing.is_empty() {
-                let line = format!("{}: in the package {package}", missing.join(", "));
-                self.missing.push(line);
+                self.missing.push((package, missing));
             }
         }
     }
@@ -154,24 +226,38 @@ impl Programs {
         let has_all = |it: &PathBuf| PLUGINS.iter().all(|name| is_executable(&it.join(name)));
         let folder = own.chain(PLUGIN_FOLDERS.map(PathBuf::from)).find(has_all);
         if folder.is_none() {
-            let names = PLUGINS.join(", cni/");
-            let package = "containernetworking-plugins (Debian)";
+            let names = PLUGINS.map(|name| format!("cni/{name}"));
             self.missing
-                .push(format!("cni/{names}: in the package {package}"));
+                .push(("containernetworking-plugins (Debian)", names.into()));
+        }
+        self.plugins.clone_from(&folder);
+        if self.refused.is_empty()
+            && let Err(error) = self.check_helpers()
+        {
+            self.refused.push(error.to_string());
         }
         folder
     }
 
-    /// One message with all that is missing.
-    pub(super) fn complaint(&self) -> Option<String> {
-        (!self.missing.is_empty()).then(|| {
+    /// The required programs that were not found.
+    pub(super) fn missing(&self) -> impl Iterator<Item = &String> {
+        self.missing.iter().flat_map(|(_, names)| names)
+    }
+
+    /// A message for each refused file, and one with all that is missing.
+    pub(super) fn complaint(&self) -> Vec<String> {
+        let line = |(package, names): &(_, Vec<_>)| {
+            format!("{}: in the package {package}", names.join(", "))
+        };
+        let missing = (!self.missing.is_empty()).then(|| {
             format!(
                 "these programs are neither in {} nor in PATH:\n         {}\n       \
-                 Install them, run `quorate kubernetes fetch`, or name their folder with --kubernetes-dir",
+                 Add --fetch to download them (all but nft and ip), install them, or name their folder with --kubernetes-dir",
                 self.shown,
-                self.missing.join("\n         ")
+                Vec::from_iter(self.missing.iter().map(line)).join("\n         ")
             )
-        })
+        });
+        self.refused.iter().cloned().chain(missing).collect()
     }
 
     /// The `PATH` of the programs. They call runc, the shim and nft by name.
@@ -181,7 +267,7 @@ impl Programs {
 
     /// The archive with the pause image.
     pub(super) fn pause_archive(&self) -> Option<PathBuf> {
-        let mut files = self.own.iter().map(|folder| folder.join("pause.tar"));
+        let mut files = self.folders().map(|folder| folder.join("pause.tar"));
         files.find(|file| file.is_file())
     }
 
@@ -203,10 +289,9 @@ impl Programs {
                 return Ok(None);
             };
             let shown = file.display();
-            let output = Command::new(file)
-                .arg("--version")
-                .stdin(Stdio::null())
-                .output();
+            let output = self
+                .command(name)
+                .and_then(|mut it| it.arg("--version").output());
             let output = output.context(Exit::Usage, format!("{shown} does not run"))?;
             let version = parse_version(&String::from_utf8_lossy(&output.stdout));
             let version = version.ok_or("no version 1.x: use a released build");
@@ -221,6 +306,17 @@ impl Programs {
             }
         }
         Ok(first)
+    }
+}
+
+fn trusted(file: PathBuf) -> io::Result<PathBuf> {
+    match trust::check(&file) {
+        Ok(true) => Ok(file),
+        Ok(false) => Err(io::ErrorKind::NotFound.into()),
+        Err(refusal) => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            refusal.to_string(),
+        )),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The releases that `quorate kubernetes fetch` downloads: versions, locations and contents.
 //!
-//! No sum stands here. Each comes from the maker's server or from the operator.
+//! `releases.sha256` has the sums that this program carries, as `fetch` prints them.
 
 use crate::exit::{Exit, Failure};
 
@@ -10,6 +10,8 @@ const CONTAINERD_VERSION: &str = "1.7.33";
 const RUNC_VERSION: &str = "1.3.4";
 const CNI_VERSION: &str = "1.9.1";
 const COREDNS_VERSION: &str = "1.15.0";
+
+const SUMS: &str = include_str!("releases.sha256");
 
 const KUBERNETES_PROGRAMS: [&str; 6] = [
     "kube-apiserver",
@@ -46,6 +48,14 @@ impl Download {
     /// The URL of the file, without a scheme.
     pub(crate) fn location(&self) -> String {
         format!("{}/{}", self.release, self.file)
+    }
+
+    /// The sum that this program carries for exactly this version and architecture.
+    pub(crate) fn carried_sum(&self) -> Option<String> {
+        let end = format!("  {}", self.location());
+        SUMS.lines()
+            .find_map(|line| line.strip_suffix(&end))
+            .map(str::to_owned)
     }
 
     /// The URL of its sum, without a scheme.
@@ -151,6 +161,16 @@ pub(crate) fn sum_of(list: &str, file: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_carried_sum_belongs_to_a_default_version() {
+        let all = ["amd64", "arm64"].map(|it| downloads(KUBERNETES_VERSION, it));
+        let sums = all.iter().flatten().filter_map(Download::carried_sum);
+        assert_eq!(
+            sums.filter(|sum| sum.len() == 64).count(),
+            SUMS.lines().count()
+        );
+    }
 
     #[test]
     fn a_sum_belongs_to_the_whole_name_of_its_file() {

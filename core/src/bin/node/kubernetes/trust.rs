@@ -2,41 +2,60 @@
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Context, Exit, Failure};
 
 /// The bit that keeps users from renaming each other's files in a shared directory.
 const STICKY: u32 = 0o1000;
+/// The most links that the kernel follows in a path.
+const MOST_LINKS: usize = 40;
 
-/// Checks a path and all directories above it, if this process is root's. The user who has called
-/// `sudo` counts as root. Returns whether the path exists: if not, somebody may still create it.
+/// Checks a path and every directory and link on the way to it, if this process is root's. The user
+/// who has called `sudo` counts as root. Returns whether the path exists: if not, somebody may
+/// still create it.
 ///
 /// # Errors
 /// With the first place that another user can change, and the way out.
 pub(crate) fn check(path: &Path) -> Result<bool, Failure> {
-    let (absolute, real) = (std::path::absolute(path), fs::canonicalize(path));
     if !rustix::process::geteuid().is_root() {
-        return Ok(real.is_ok());
+        return Ok(path.exists());
     }
     let id = |name| std::env::var(name).ok()?.parse().ok();
-    let sudoer = (id("SUDO_UID").unwrap_or(0), id("SUDO_GID").unwrap_or(0));
-    let mut exists = real.is_ok();
-    for place in absolute.iter().chain(&real).flat_map(|it| it.ancestors()) {
-        let Ok(found) = fs::symlink_metadata(place) else {
-            exists = false;
-            continue;
+    walk(
+        path,
+        (id("SUDO_UID").unwrap_or(0), id("SUDO_GID").unwrap_or(0)),
+    )
+}
+
+/// Resolves a path as the kernel does. A link may lead to another link in an open directory, which
+/// neither the path nor its canonical form shows.
+fn walk(path: &Path, sudoer: (u32, u32)) -> Result<bool, Failure> {
+    let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(ToOwned::to_owned));
+    let mut rest = parts(&std::path::absolute(path).context(Exit::Usage, path.display())?);
+    let (mut place, mut links) = (PathBuf::new(), 0);
+    while let Some(part) = rest.pop() {
+        place.push(part);
+        let Some(found) = fs::symlink_metadata(&place)
+            .ok()
+            .filter(|_| links <= MOST_LINKS)
+        else {
+            return Ok(false);
         };
-        let is_last = real.as_ref().is_ok_and(|real| real == place);
-        if let Some(remedy) = remedy(&Entry::of(&found, is_last), sudoer) {
-            let place = place.display();
+        if let Some(remedy) = remedy(&Entry::of(&found, rest.is_empty()), sudoer) {
+            let (path, place) = (path.display(), place.display());
             let message = format!(
-                "another user can change {place}, and could become root through the programs of Kubernetes: use another directory, or check its content and run `{remedy} {place}`"
+                "another user can change {path}, and could become root through Kubernetes: use another place, or check the content and run `{remedy} {place}`"
             );
             return Err(Failure::new(Exit::Usage, message));
         }
+        if let Ok(target) = fs::read_link(&place) {
+            place.pop();
+            rest.extend(parts(&target));
+            links += 1;
+        }
     }
-    Ok(exists)
+    Ok(true)
 }
 
 /// The owner of a directory entry, and who else can replace what is below it.
@@ -65,7 +84,7 @@ fn remedy(entry: &Entry, (user, group): (u32, u32)) -> Option<&'static str> {
         .writing_group
         .is_some_and(|it| ![0, group].contains(&it));
     if ![0, user].contains(&entry.owner) {
-        Some("chown root:")
+        Some("chown -h root:")
     } else if entry.is_open || has_strangers {
         Some("chmod go-w")
     } else {
@@ -75,7 +94,31 @@ fn remedy(entry: &Entry, (user, group): (u32, u32)) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
     use super::*;
+
+    #[test]
+    fn the_file_and_each_link_on_the_way_to_it_are_checked() {
+        let home = tempfile::tempdir().unwrap();
+        let at = |name| home.path().join(name);
+        fs::create_dir(at("between")).unwrap();
+        fs::write(at("file"), "").unwrap();
+        symlink("../file", at("between/link")).unwrap();
+        symlink(at("between/link"), at("program")).unwrap();
+        symlink("loop", at("loop")).unwrap();
+        let me = fs::metadata(at("file"))
+            .map(|it| (it.uid(), it.gid()))
+            .unwrap();
+        assert!(!walk(&at("loop"), me).unwrap());
+        for open in ["file", "between"] {
+            assert!(walk(&at("program"), me).unwrap());
+            fs::set_permissions(at(open), fs::Permissions::from_mode(0o777)).unwrap();
+            let refusal = walk(&at("program"), me).unwrap_err().to_string();
+            assert!(refusal.ends_with(&format!("/{open}`")), "{refusal}");
+            fs::set_permissions(at(open), fs::Permissions::from_mode(0o755)).unwrap();
+        }
+    }
 
     #[test]
     fn only_root_and_the_caller_of_sudo_may_change_a_directory() {

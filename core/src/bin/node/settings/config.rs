@@ -66,7 +66,12 @@ impl Config {
             errors.require(false, error);
             None
         });
-        let name = errors.name("--name", settings.name.unwrap_or_else(machine_name));
+        let name = settings.name.unwrap_or_else(|| match settings.kubernetes {
+            // The name of a Node has no capitals and no underscores.
+            Some(true) => machine_name().to_lowercase().replace('_', "-"),
+            _ => machine_name(),
+        });
+        let name = errors.name("--name", name);
         let failure_domain = settings
             .failure_domain
             .unwrap_or_else(|| DEFAULT_FAILURE_DOMAIN.into());

@@ -207,6 +207,10 @@ pub(crate) struct Settings {
     /// directory, and before PATH [default: as before]
     #[arg(long, env = "QUORATE_KUBERNETES_DIR", value_name = "DIR")]
     pub(crate) kubernetes_dir: Option<PathBuf>,
+    /// Download missing programs of Kubernetes as `quorate kubernetes fetch` does [default: ask in
+    /// a terminal, otherwise false]
+    #[arg(long, env = "QUORATE_FETCH", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pub(crate) fetch: Option<bool>,
     /// Whether this node runs pods [default: as before, or as the other members, or yes]
     #[arg(long, env = "QUORATE_PODS", value_enum)]
     pub(crate) pods: Option<RunsPods>,
@@ -315,6 +319,7 @@ impl Settings {
             log_format: self.log_format.or(those.log_format),
             kubernetes: self.kubernetes.or(those.kubernetes),
             kubernetes_dir: self.kubernetes_dir.or(those.kubernetes_dir),
+            fetch: self.fetch.or(those.fetch),
             pods: self.pods.or(those.pods),
             node_ip: self.node_ip.or(those.node_ip),
             api_port: self.api_port.or(those.api_port),

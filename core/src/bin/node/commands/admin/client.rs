@@ -69,7 +69,7 @@ fn absent(data_dir: &Path, error: &io::Error) -> Failure {
         Some(why) => format!("no node runs on {directory}. Its last start failed: {why}"),
         None if installed::is_service() && exit == Exit::Unreachable => {
             let hint = match data_dir.join(IDENTITY).exists() {
-                true => "`journalctl -u 'quorate*'` says why the service does not run",
+                true => "`journalctl -u quorate` says why the service does not run",
                 false => {
                     "The directory holds no node. Is the volume mounted, and has this machine joined a cluster?"
                 }
