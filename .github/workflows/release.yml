@@ -15,10 +15,10 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     # The C library of the build is the oldest one with which the program runs.
-    container: docker.io/library/rust:1-bookworm
+    container: docker.io/library/rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - name: The tag names the version
@@ -28,12 +28,11 @@ jobs:
           apt-get update
           apt-get install --yes crossbuild-essential-arm64 qemu-user
           rustup toolchain install
-          cargo install --locked cargo-deb
       - run: core/packaging/build
       - run: core/packaging/check-mixed-cluster
       # The container of this job is a throw-away root.
       - run: THROW_AWAY_ROOT=yes core/packaging/check-deb target/package/*_amd64.deb
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: packages
           path: |
@@ -47,11 +46,16 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      id-token: write
+      attestations: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           name: packages
           path: packages
+      - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-path: packages/*
       - run: >
           gh release create "$GITHUB_REF_NAME" packages/* --draft --verify-tag
           --title "Quorate ${GITHUB_REF_NAME#v}" --notes "CHANGELOG.md says what is new."

@@ -147,6 +147,7 @@ impl Site {
             )
             .env("QUORATE_CONFIG", settings)
             .env("QUORATE_DATA_DIR", data_dir)
+            .env("QUORATE_UNIT_DIR", self.world.path("units"))
             .env("ETCDCTL_API", "3")
             .env("ETCDCTL_ENDPOINTS", endpoint)
             .output();

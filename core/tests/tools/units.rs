@@ -1,4 +1,4 @@
-//! The systemd units of the packages.
+//! The systemd unit of the packages, and its drop-in for Kubernetes.
 
 use std::fs;
 use std::path::Path;
@@ -6,22 +6,35 @@ use std::process::Command;
 
 use super::world::Said;
 
-/// Lets `systemd-analyze verify` read both units. It only warns of a misspelt setting, so any line
-/// about one of them fails the test.
+const UNIT: &str = include_str!("../../packaging/quorate.service");
+const DROP_IN: &str = include_str!("../../packaging/kubernetes.conf");
+
+/// Lets `systemd-analyze verify` read the unit without and with the drop-in. It only warns of a
+/// misspelt setting, so any line about the unit fails the test.
 pub(crate) fn are_understood(analyze: &Path) {
     let directory = tempfile::tempdir().unwrap();
-    let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging");
-    let mut verify = Command::new(analyze);
-    verify.args(["verify", "--man=no"]);
-    for name in ["quorate.service", "quorate-kubernetes.service"] {
-        let unit = fs::read_to_string(packaging.join(name)).unwrap();
+    let file = directory.path().join("quorate.service");
+    for unit in [UNIT.to_owned(), [UNIT, DROP_IN].concat()] {
         // The program has to exist, and it is not installed here.
         let built = concat!("ExecStart=", env!("CARGO_BIN_EXE_quorate"));
-        let copy = directory.path().join(name);
-        fs::write(&copy, unit.replace("ExecStart=quorate", built)).unwrap();
-        verify.arg(copy);
+        fs::write(&file, unit.replace("ExecStart=quorate", built)).unwrap();
+        let verified = Command::new(analyze)
+            .args(["verify", "--man=no"])
+            .arg(&file)
+            .output();
+        let said = Said::of(&verified.unwrap());
+        assert!(!said.err.contains("quorate"), "{said:?}");
+        said.done();
     }
-    let said = Said::of(&verify.output().unwrap());
-    assert!(!said.err.contains("quorate"), "{said:?}");
-    said.done();
+    let sandbox = |unit: &'static str| {
+        let lines = unit
+            .lines()
+            .skip_while(|it| !it.starts_with("CapabilityBoundingSet"));
+        Vec::from_iter(
+            lines
+                .take_while(|it| !it.is_empty())
+                .filter_map(|it| Some(it.split_once('=')?.0)),
+        )
+    };
+    assert_eq!(sandbox(UNIT), sandbox(DROP_IN), "pods inherit the sandbox");
 }

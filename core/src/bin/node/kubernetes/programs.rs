@@ -110,7 +110,7 @@ impl Programs {
     }
 
     /// Leaves links in the node's `directory`, so that later commands need no `--kubernetes-dir`.
-    pub(super) fn remember(&self, directory: &Path) -> std::io::Result<()> {
+    pub(super) fn remember(&self, directory: &Path) -> io::Result<()> {
         let (chosen, kubectl) = (self.chosen.as_deref(), self.found("kubectl"));
         for (name, target) in [(CHOSEN_LINK, chosen), (KUBECTL_LINK, kubectl)] {
             let link = directory.join(name);
@@ -209,7 +209,7 @@ impl Programs {
                 match self.file(name) {
                     Ok(file) => drop(self.found.insert(name, file)),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                        missing.push(name.to_owned())
+                        missing.push(name.to_owned());
                     }
                     Err(error) => self.refused.push(error.to_string()),
                 }
