@@ -183,12 +183,6 @@ impl Programs {
         self.own.iter().map(PathBuf::as_path).chain(beside)
     }
 
-    /// The folders that may have a folder `images`.
-    pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
-        let beside = self.found("kubelet").and_then(Path::parent);
-        self.own.iter().map(PathBuf::as_path).chain(beside)
-    }
-
     /// A program that was required and found.
     pub(super) fn found(&self, name: &str) -> Option<&Path> {
         self.found.get(name).map(PathBuf::as_path)
