@@ -91,7 +91,7 @@ class LifeCycle(Scenario):
         cluster.until("its node has ended", lambda: worker.node.poll() is not None)
         cluster.until("the pod runs elsewhere", lambda: set(cluster.pods("one")) - {worker.name})
         cluster.call("DELETE", f"{APPS}/deployments/one")
-        left = "pgrep -l httpd; ip -o link | grep cni0; ip route | grep 10.244; nft list tables"
+        left = "pgrep -l 'httpd|dns'; ip -o l | grep cni0; ip route | grep 10.244; nft list tables"
         left = worker.run("sh", "-c", f"{left}; cd {DATA}/kubernetes && find pki etc -type f")
         require(not left, f"the worker still has: {left}")
         self.settle()
