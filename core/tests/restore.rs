@@ -10,7 +10,7 @@ use quorate::etcd_file::{Export, Import, Sealing};
 use quorate::ids::Revision;
 use quorate::node::Node;
 use quorate::node::config::NodeConfig;
-use quorate::node::restore::{RestoreError, Restored, restore};
+use quorate::node::restore::{EncryptedSecrets, RestoreError, Restored, restore};
 use quorate::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::proto::mvccpb::KeyValue;
 use quorate::proto::store::command::Body;
@@ -75,6 +75,7 @@ fn restore_in(directory: &Path, file: &[u8]) -> Result<Restored, RestoreError> {
         &config(directory),
         &mut import,
         Some(Revision(REVISION + BUMP)),
+        &EncryptedSecrets::Refuse,
     )
 }
 
@@ -162,6 +163,7 @@ fn a_restore_that_fails_leaves_the_directory_as_it_was() {
         &config(&directory),
         &mut import,
         Some(Revision(REVISION + BUMP)),
+        &EncryptedSecrets::Refuse,
     )
     .unwrap_err();
     assert!(matches!(refused, RestoreError::File(_)), "{refused}");

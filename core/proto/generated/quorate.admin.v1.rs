@@ -168,6 +168,29 @@ pub struct AddonRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateKubernetesKeysRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureRequest {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<super::super::store::v1::KubernetesSettings>,
+    #[prost(uint64, tag = "2")]
+    pub step: u64,
+    #[prost(bool, tag = "3")]
+    pub undo: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureResponse {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<super::super::store::v1::KubernetesSettings>,
+    #[prost(message, optional, tag = "2")]
+    pub rollout: ::core::option::Option<super::super::store::v1::Rollout>,
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecretsKeyRequest {
+    #[prost(bool, tag = "1")]
+    pub create: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SqlRequest {
     #[prost(bytes = "bytes", tag = "3")]
     pub body: ::prost::bytes::Bytes,
@@ -755,6 +778,53 @@ pub mod admin_client {
                 .insert(
                     GrpcMethod::new("quorate.admin.v1.Admin", "RotateKubernetesKeys"),
                 );
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn configure_kubernetes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/ConfigureKubernetes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("quorate.admin.v1.Admin", "ConfigureKubernetes"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn export_secrets_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SecretsKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.admin.v1.Admin/ExportSecretsKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.admin.v1.Admin", "ExportSecretsKey"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn sql(

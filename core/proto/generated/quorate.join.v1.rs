@@ -222,9 +222,24 @@ pub struct CertifyReply {
     pub certificate: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProgressRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProgressResponse {
+    #[prost(uint64, tag = "1")]
+    pub rollout_step: u64,
+    #[prost(bool, tag = "2")]
+    pub has_accepted: bool,
+    #[prost(string, tag = "3")]
+    pub failure: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub ready_epoch: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KubernetesSecretsRequest {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
+    #[prost(string, tag = "50")]
+    pub key_name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -237,6 +252,8 @@ pub struct KubernetesSecrets {
     pub proxy_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub accounts_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "50")]
+    pub secrets_key: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProgramsRequest {}
@@ -836,6 +853,30 @@ pub mod membership_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.join.v1.Membership", "ShareSecrets"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn progress(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProgressRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ProgressResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/Progress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "Progress"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn programs(

@@ -588,6 +588,36 @@ pub struct Kubernetes {
     pub keys: ::core::option::Option<KubernetesKeys>,
     #[prost(message, repeated, tag = "3")]
     pub seats: ::prost::alloc::vec::Vec<Seat>,
+    #[prost(message, optional, tag = "50")]
+    pub rollout: ::core::option::Option<Rollout>,
+    #[prost(message, optional, tag = "51")]
+    pub encryption: ::core::option::Option<Encryption>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rollout {
+    #[prost(uint64, tag = "1")]
+    pub step: u64,
+    #[prost(enumeration = "RolloutPhase", tag = "2")]
+    pub phase: i32,
+    #[prost(message, optional, tag = "3")]
+    pub settings: ::core::option::Option<KubernetesSettings>,
+    #[prost(uint64, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "5")]
+    pub turn: u64,
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Encryption {
+    #[prost(uint64, tag = "1")]
+    pub step: u64,
+    #[prost(string, tag = "2")]
+    pub key_name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub in_use: bool,
+    #[prost(bool, tag = "4")]
+    pub is_saved: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KubernetesSettings {
@@ -599,6 +629,8 @@ pub struct KubernetesSettings {
     pub upstream_timers: bool,
     #[prost(bool, tag = "4")]
     pub foreign_network: bool,
+    #[prost(string, repeated, tag = "50")]
+    pub arguments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "5")]
     pub api_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -632,7 +664,7 @@ pub struct Seat {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KubernetesChange {
-    #[prost(oneof = "kubernetes_change::Change", tags = "1, 2, 3")]
+    #[prost(oneof = "kubernetes_change::Change", tags = "1, 2, 3, 50, 51, 52")]
     pub change: ::core::option::Option<kubernetes_change::Change>,
 }
 /// Nested message and enum types in `KubernetesChange`.
@@ -645,6 +677,12 @@ pub mod kubernetes_change {
         Keys(super::KubernetesKeys),
         #[prost(message, tag = "3")]
         Seat(super::Seat),
+        #[prost(message, tag = "50")]
+        Rollout(super::Rollout),
+        #[prost(message, tag = "51")]
+        Encryption(super::Encryption),
+        #[prost(string, tag = "52")]
+        KeySaved(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -865,6 +903,38 @@ impl RotationPhase {
             "ROTATION_PHASE_TRUST" => Some(Self::Trust),
             "ROTATION_PHASE_RENEW" => Some(Self::Renew),
             "ROTATION_PHASE_CLIENTS" => Some(Self::Clients),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RolloutPhase {
+    Done = 0,
+    Forward = 1,
+    Back = 2,
+    Undone = 3,
+}
+impl RolloutPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Done => "ROLLOUT_PHASE_DONE",
+            Self::Forward => "ROLLOUT_PHASE_FORWARD",
+            Self::Back => "ROLLOUT_PHASE_BACK",
+            Self::Undone => "ROLLOUT_PHASE_UNDONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ROLLOUT_PHASE_DONE" => Some(Self::Done),
+            "ROLLOUT_PHASE_FORWARD" => Some(Self::Forward),
+            "ROLLOUT_PHASE_BACK" => Some(Self::Back),
+            "ROLLOUT_PHASE_UNDONE" => Some(Self::Undone),
             _ => None,
         }
     }

@@ -13,6 +13,7 @@ use super::credential::Credential;
 use super::error::Error::{self, NeedsOperator};
 use super::host::{Host, Request};
 use super::local::Local;
+use super::progress::Running;
 use super::purpose::Purpose;
 use super::secrets::Secrets;
 use crate::ids::NodeId;
@@ -21,6 +22,7 @@ use crate::node::NodeHandle;
 use crate::proto::store::{Kubernetes, KubernetesKeys, KubernetesSettings, Member, Seat};
 use crate::runtime::{self, Access};
 use crate::state::kubernetes::Ranges;
+use crate::tls::secrets_key::SecretsKey;
 
 /// The timeout of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -32,6 +34,7 @@ pub(super) const RESTORE_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy)]
 pub(super) struct Seated<'v> {
     pub(super) view: &'v MemberView,
+    /// The settings of this member. During a rollout they differ among the members.
     pub(super) settings: &'v KubernetesSettings,
     pub(super) ranges: Ranges,
     pub(super) keys: &'v KubernetesKeys,
@@ -47,8 +50,11 @@ impl<'v> Seated<'v> {
             settings,
             keys,
             seats,
+            rollout,
+            ..
         } = view.kubernetes.as_ref()?;
-        let settings = settings.as_ref()?;
+        let rollout = rollout.as_ref().filter(|it| it.members.contains(&node.0));
+        let settings = rollout.map_or(settings, |it| &it.settings).as_ref()?;
         Some(Self {
             view,
             settings,
@@ -82,6 +88,7 @@ pub(super) enum OwnNode {
 #[derive(Clone, Default)]
 pub(super) struct Held {
     pub(super) secrets: Option<Arc<Secrets>>,
+    pub(super) secrets_key: Option<SecretsKey>,
     pub(super) credentials: BTreeMap<Purpose, Credential>,
 }
 
@@ -90,6 +97,9 @@ pub(super) struct Held {
 pub(super) struct Findings {
     /// Replaced as a whole, so that a comparison of pointers shows a change.
     pub(super) held: Arc<Held>,
+    pub(super) running: Running,
+    /// An API server that has started before this epoch has its turn to restart.
+    pub(super) due_epoch: u64,
     pub(super) servers: Servers,
     pub(super) own_node: OwnNode,
     /// Why the last round of `provision` has failed.

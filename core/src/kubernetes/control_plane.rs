@@ -1,20 +1,19 @@
 //! The half of a plan with the API server, the controllers and the scheduler.
 
 use std::net::SocketAddrV4;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::arguments::ENCRYPTION;
 use super::context::api_server;
 use super::decide::Fact;
 use super::host::{API_NAME, Program, Request};
 use super::plan::{ADMIN_CONFIG, Draft, REMOTE_CONFIG};
+use super::progress::api_epoch;
 use super::purpose::{ADMINS, DNS, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
 use crate::ids::NodeId;
+use crate::proto::store::Encryption;
 use crate::tls::pem;
-
-/// After a removal the API servers restart one after the other, this long apart.
-const TURN: Duration = Duration::from_secs(20);
 
 /// Adds the three programs and the operator's files. `None` while a key is missing.
 pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
@@ -63,6 +62,10 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
     let proxy = draft.reloaded_credential(Purpose::FrontProxy)?;
     let policy = draft.file("etc/policy.jsonl", policy());
     let authorization = add_authorization(draft);
+    let encryption = match &me.view.kubernetes.as_ref()?.encryption {
+        Some(state) => Some(add_encryption(draft, state)?),
+        None => None,
+    };
     let mut arguments = vec![
         format!("--etcd-servers={}", draft.local.store),
         format!("--bind-address={}", own.ip()),
@@ -111,14 +114,34 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         &[Fact::Store],
         Some(liveness),
     );
-    let removals = me.view.tombstones.values().map(|it| it.removed_index);
-    launch.last_removal = removals.max().unwrap_or(0);
-    let servers = me.seats.iter().filter(|seat| seat.api_minor != 0);
-    launch.turn = servers
-        .take_while(|it| it.node != me.seat.node)
-        .map(|_| TURN)
-        .sum();
+    // Not in the fingerprint, because the API servers take the key in turn.
+    launch.arguments.extend(encryption);
+    launch.epoch = api_epoch(me.view);
     Some(())
+}
+
+/// Returns the argument. An API server writes with the first provider, and reads with all.
+fn add_encryption(draft: &mut Draft<'_>, state: &Encryption) -> Option<String> {
+    let key = draft
+        .held
+        .secrets_key
+        .as_ref()
+        .filter(|it| it.name() == state.key_name)?;
+    let keys = json!([{"name": key.name(), "secret": key.to_text()}]);
+    let mut providers = [
+        json!({"identity": {}}),
+        json!({"secretbox": {"keys": keys}}),
+    ];
+    if state.in_use {
+        providers.reverse();
+    }
+    let configuration = json!({
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "EncryptionConfiguration",
+        "resources": [{"resources": ["secrets"], "providers": providers}],
+    });
+    let file = draft.reloaded_file("etc/encryption.json", configuration.to_string());
+    Some(format!("--{ENCRYPTION}={file}"))
 }
 
 /// The leases of the leader election keep their defaults. Shorter ones gain little, and a busy
@@ -165,12 +188,12 @@ fn add_authorization(draft: &mut Draft<'_>) -> String {
         "contexts": [{"name": "nowhere", "context": {"cluster": "nowhere", "user": "nobody"}}],
     });
     let nowhere = draft.file("etc/nowhere.conf", nowhere.to_string());
-    // No member has the id 0. With it the list is never empty.
-    let mut removed = vec![member_group(0)];
-    let tombstones = draft.me.view.tombstones.keys();
-    removed.extend(tombstones.map(|node| member_group(node.0)));
-    let removed = Value::from(removed);
-    let is_removed = format!("has(request.groups) && request.groups.exists(g, g in {removed})");
+    // The list has the present members, because the removed ones have no bound.
+    let members = draft.me.view.members.keys();
+    let members = Value::from_iter(members.map(|node| member_group(node.0)));
+    let is_removed = format!(
+        "has(request.groups) && request.groups.exists(g, g.startsWith('member:') && !(g in {members}))"
+    );
     let configuration = json!({
         "apiVersion": "apiserver.config.k8s.io/v1",
         "kind": "AuthorizationConfiguration",

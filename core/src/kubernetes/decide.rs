@@ -52,16 +52,18 @@ pub(super) struct Run {
     pub(super) alive: Option<Instant>,
     /// When it was sent SIGTERM.
     pub(super) terminated: Option<Instant>,
-    /// [`Launch::last_removal`] at its start.
-    pub(super) last_removal: u64,
-    /// When a later removal was first seen.
-    pub(super) outdated: Option<Instant>,
+    /// [`Launch::epoch`] at its start.
+    pub(super) epoch: u64,
+    /// Whether the other members are ready for its restart.
+    pub(super) has_turn: bool,
 }
 
 /// What is known of one program.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     pub(super) run: Option<Run>,
+    /// The fingerprint of the settings that the next two fields are about.
+    pub(super) settings: [u8; 32],
     /// How often it has ended by itself since it was last stable.
     pub(super) ends: u32,
     /// When and how it last ended by itself.
@@ -100,8 +102,10 @@ pub(super) fn decide(
     if wanted.fingerprint != run.fingerprint {
         return Some(Action::Terminate("its settings or keys have changed"));
     }
-    if run.outdated.is_some_and(|at| now - at >= wanted.turn) {
-        return Some(Action::Terminate("a removed member may have open watches"));
+    if run.epoch < wanted.epoch && run.has_turn {
+        return Some(Action::Terminate(
+            "a member was removed, or Secrets have a key",
+        ));
     }
     let is_silent = match run.alive {
         Some(alive) => now - alive >= LONGEST_SILENCE,
@@ -124,8 +128,8 @@ pub(super) fn problem(launch: &Launch, seen: &Seen, facts: &BTreeSet<Fact>) -> O
         (.., Some((_, how))) if seen.ends > 1 => {
             Some(format!("has ended {} times in a row: {how}", seen.ends))
         }
-        (Some(run), ..) if run.outdated.is_some() => {
-            Some("restarts soon, to end the watches of a removed member".to_owned())
+        (Some(run), ..) if run.epoch < launch.epoch => {
+            Some("restarts soon, to end the watches of a removed member or to use the key of the Secrets".to_owned())
         }
         (Some(run), ..) if run.alive.is_some() || launch.liveness.is_none() => None,
         _ => Some("starts".to_owned()),
@@ -147,8 +151,7 @@ mod tests {
             fingerprint: [1; 32],
             needs: &[Fact::Store],
             liveness: Some(Request::get("127.0.0.1:1".parse().unwrap(), None, "/")),
-            last_removal: 0,
-            turn: Duration::from_secs(20),
+            epoch: 1,
         }
     }
 
@@ -160,6 +163,7 @@ mod tests {
         for (ends, backoff) in [(1, 1), (2, 2), (5, 16), (6, 30), (u32::MAX, 30)] {
             let seen = Seen {
                 run: None,
+                settings: launch.fingerprint,
                 ends,
                 last_end: Some((at(0), "exit status 1".to_owned())),
             };
@@ -188,16 +192,17 @@ mod tests {
             started: at(0),
             alive: None,
             terminated: None,
-            last_removal: 0,
-            outdated: None,
+            epoch: 0,
+            has_turn: false,
         };
         assert_eq!(step(run, 179), None);
         run.alive = Some(at(10));
         assert_eq!(step(run, 39), None);
         assert!(matches!(step(run, 40), Some(Action::Terminate(_))));
-        run.outdated = Some(at(10));
-        assert_eq!(step(run, 29), None);
+        run.has_turn = true;
         assert!(matches!(step(run, 30), Some(Action::Terminate(_))));
+        run.epoch = 1;
+        assert_eq!(step(run, 30), None);
         run.fingerprint = [2; 32];
         assert!(matches!(step(run, 11), Some(Action::Terminate(_))));
         run.terminated = Some(at(11));

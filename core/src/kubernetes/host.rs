@@ -36,6 +36,17 @@ pub enum Program {
 }
 
 impl Program {
+    /// All programs.
+    pub const ALL: [Self; 7] = [
+        Self::ApiServer,
+        Self::ControllerManager,
+        Self::Scheduler,
+        Self::Containerd,
+        Self::Kubelet,
+        Self::Proxy,
+        Self::Dns,
+    ];
+
     /// The name of its executable file.
     #[must_use]
     pub fn name(self) -> &'static str {

@@ -16,6 +16,8 @@ pub struct Local {
     pub store: String,
     /// The settings that this node proposes if the cluster has none.
     pub enable: Option<KubernetesSettings>,
+    /// What the operator adds.
+    pub options: Options,
     /// The address that the operator has chosen.
     pub node_ip: Option<Ipv4Addr>,
     /// The address that is used if the member table has no better one.
@@ -28,6 +30,21 @@ pub struct Local {
     pub version: String,
     /// `None` if this node runs no pods.
     pub pods: Option<Pods>,
+}
+
+/// The operator's additions on one node.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Further arguments in the form of [`Argument`](super::Argument). They follow the cluster's.
+    pub arguments: Vec<String>,
+    /// The labels with which the kubelet registers its Node.
+    pub labels: Vec<String>,
+    /// The taints with which the kubelet registers its Node.
+    pub taints: Vec<String>,
+    /// The names that this node adds to the cluster's `api_names` at its start.
+    pub api_names: Vec<String>,
+    /// Whether a Kubernetes that this node creates has no key for its Secrets.
+    pub keeps_secrets_plain: bool,
 }
 
 /// The facts about a machine that runs pods.

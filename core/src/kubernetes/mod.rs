@@ -13,6 +13,11 @@
 //! | `context.rs` | what the tasks share |
 //! | `purpose.rs` | who gets which certificate |
 //! | `secrets.rs` | the private keys that control planes share |
+//! | `encryption.rs` | the key of the Secrets, from its creation to its use |
+//! | `signer.rs` | signs approved requests for client certificates |
+//! | `arguments.rs` | [`Argument`]: a further argument for a program |
+//! | `rollout.rs` | changes the settings, one member at a time |
+//! | `progress.rs` | whether programs have followed a change; restarts of API servers in turn |
 //! | `credential.rs` | a program's key and certificate |
 //! | `provision.rs` | a task that obtains the seat, the secrets and the credentials |
 //! | `plan.rs` | files and command lines, as a pure function |
@@ -27,22 +32,27 @@
 //! | `status.rs` | the lines of `quorate status` |
 
 pub mod addons;
+mod arguments;
 mod balancer;
 mod context;
 mod control_plane;
 mod credential;
 mod decide;
 mod drop_ins;
+mod encryption;
 mod error;
 pub mod host;
 mod local;
 mod nodes;
 mod plan;
 mod pods;
+mod progress;
 mod provision;
 mod purpose;
+mod rollout;
 mod secrets;
 mod service;
+mod signer;
 mod status;
 mod supervisor;
 #[cfg(test)]
@@ -53,16 +63,18 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+pub use arguments::Argument;
 pub use drop_ins::DropIns;
 pub use error::Error;
 pub use host::Host;
-pub use local::{Local, Pods};
+pub use local::{Local, Options, Pods};
 pub use plan::{ADMIN_CONFIG, REMOTE_CONFIG};
 pub use pods::{DNS_ADDRESS, HEALTH_PORT, KUBELET_PORT, RUNTIME_SOCKET};
 pub use supervisor::Ending;
 
 use crate::node::NodeHandle;
 use crate::proto::admin::AddonRequest;
+use crate::proto::admin::{ConfigureRequest, ConfigureResponse};
 use crate::runtime::{self, BoxFuture, Listener, Task};
 use crate::transport::grpc::Service;
 use context::{Context, Seated};
@@ -101,6 +113,11 @@ impl Kubernetes {
         });
         let mut tasks = vec![
             runtime::spawn(addons::reconciler::run(shared())),
+            runtime::spawn(rollout::run(shared())),
+            runtime::spawn(rollout::add_names(shared())),
+            runtime::spawn(progress::take_turns(shared())),
+            runtime::spawn(encryption::run(shared())),
+            runtime::spawn(signer::run(shared())),
             runtime::spawn(provision::run(shared())),
             runtime::spawn(balancer::probe(shared())),
             runtime::spawn(nodes::run(shared())),
@@ -149,6 +166,25 @@ impl Kubernetes {
     /// Without keys or a quorum, and while a removed voter has the signing key.
     pub fn rotate_keys(&self) -> BoxFuture<'_, Result<(), tonic::Status>> {
         Box::pin(async { self.service.rotate().await.map(drop) })
+    }
+
+    /// Reads the settings or begins a rollout, as `quorate kubernetes set` does.
+    ///
+    /// # Errors
+    /// For invalid settings, during another rollout, and without a quorum.
+    pub fn configure(
+        &self,
+        request: ConfigureRequest,
+    ) -> BoxFuture<'_, Result<ConfigureResponse, Error>> {
+        Box::pin(rollout::configure(&self.context, request))
+    }
+
+    /// The key of the Secrets, as `quorate kubernetes secrets-key` prints it.
+    ///
+    /// # Errors
+    /// When this member does not have the key, and does not create it.
+    pub fn secrets_key(&self, creates: bool) -> BoxFuture<'_, Result<String, Error>> {
+        Box::pin(encryption::export(&self.context, creates))
     }
 
     /// Stops the programs. Call this before the node stops, because the API server needs it.

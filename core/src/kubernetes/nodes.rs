@@ -1,4 +1,5 @@
-//! The Node objects: watches this member's own, drains it, and deletes those of former members.
+//! The Node objects: watches this member's own, drains it, labels those of control planes, and
+//! deletes those of former members.
 //!
 //! No change of the members waits for Kubernetes. The leader deletes a Node whenever the API
 //! responds. It never marks a Node as not ready, because Services would keep that Node's pods.
@@ -50,6 +51,8 @@ struct Metadata {
 struct Labels {
     #[serde(rename = "quorate/member")]
     member: Option<IgnoredAny>,
+    #[serde(rename = "node-role.kubernetes.io/control-plane")]
+    control_plane: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -126,7 +129,7 @@ pub(super) async fn run(context: Arc<Context>) {
         if !context.node.replica().leads() {
             context.note("nodes", None);
         } else if round == 0 {
-            match delete_former(&context).await {
+            match reconcile(&context).await {
                 Err(Error::Transient(error)) => tracing::debug!(%error, "former Nodes may remain"),
                 outcome => context.report("nodes", &outcome),
             }
@@ -158,10 +161,41 @@ fn is_former(node: &Metadata, view: &MemberView) -> bool {
     (is_removed || node.labels.member.is_some()) && !is_member && check_name(&node.name).is_ok()
 }
 
-async fn delete_former(context: &Context) -> Result<(), Error> {
+async fn reconcile(context: &Context) -> Result<(), Error> {
     // The version 0 lets the API server respond from its cache.
     let listed = get::<List>(context, Purpose::Admin, "/api/v1/nodes?resourceVersion=0").await?;
-    let (mut nodes, view) = (listed.map_or_else(Vec::new, |it| it.items), context.view());
+    let nodes = listed.map_or_else(Vec::new, |it| it.items);
+    let labeled = label_roles(context, &nodes).await;
+    delete_former(context, nodes).await.and(labeled)
+}
+
+/// A kubelet may not give its Node a role.
+async fn label_roles(context: &Context, nodes: &[Object]) -> Result<(), Error> {
+    let view = context.view();
+    for Object { metadata, .. } in nodes {
+        let row = view.members.values().find(|row| row.name == metadata.name);
+        if let Some(row) = row.filter(|it| it.spare_only == metadata.labels.control_plane.is_some())
+        {
+            let value = (!row.spare_only).then_some("");
+            let labels = json!({"node-role.kubernetes.io/control-plane": value});
+            let (path, patch) = (
+                format!("/api/v1/nodes/{}", row.name),
+                json!({"metadata": {"labels": labels}}),
+            );
+            call::<IgnoredAny>(
+                context,
+                Purpose::Admin,
+                (Method::PATCH, &path),
+                patch.to_string(),
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn delete_former(context: &Context, mut nodes: Vec<Object>) -> Result<(), Error> {
+    let view = context.view();
     nodes.retain(|node| is_former(&node.metadata, &view));
     if nodes.is_empty() {
         return Ok(());

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,7 +15,7 @@ use super::decide::Fact;
 use super::host::{API_NAME, Network, Program, Request};
 use super::local::Local;
 use super::purpose::Purpose;
-use super::{control_plane, pods};
+use super::{arguments, control_plane, pods};
 use crate::tls::pem::certificate_to_pem;
 
 /// The kubeconfig of `quorate kubectl`, below [`Local::directory`]. It names the balancer.
@@ -36,11 +35,8 @@ pub(super) struct Launch {
     pub(super) needs: &'static [Fact],
     /// A request that succeeds unless the program hangs.
     pub(super) liveness: Option<Request>,
-    /// The log index of the last removal of a member. A higher one means a restart, because an API
-    /// server checks the rights of a watch only when it begins.
-    pub(super) last_removal: u64,
-    /// How long that restart waits, so that other API servers serve meanwhile.
-    pub(super) turn: Duration,
+    /// A higher number means a restart in turn. See [`api_epoch`](super::progress::api_epoch).
+    pub(super) epoch: u64,
 }
 
 /// What should be on a machine.
@@ -52,6 +48,8 @@ pub(super) struct Plan {
     pub(super) network: Option<Network>,
     /// The generation of the keys that its programs trust.
     pub(super) generation: u64,
+    /// The step of the rollout whose settings it has.
+    pub(super) rollout_step: u64,
 }
 
 impl Plan {
@@ -71,6 +69,8 @@ impl Plan {
             pods::add(&mut draft, machine)?;
         }
         draft.plan.generation = me.keys.generation;
+        let rollout = me.view.kubernetes.as_ref()?.rollout.as_ref();
+        draft.plan.rollout_step = rollout.map_or(0, |it| it.step);
         Some(draft.plan)
     }
 
@@ -172,10 +172,13 @@ impl<'a> Draft<'a> {
     pub(super) fn launch(
         &mut self,
         program: Program,
-        arguments: Vec<String>,
+        mut arguments: Vec<String>,
         needs: &'static [Fact],
         liveness: Option<Request>,
     ) -> &mut Launch {
+        for further in [&self.me.settings.arguments, &self.local.options.arguments] {
+            arguments.extend(arguments::of(further, program).map(str::to_owned));
+        }
         let mut read = std::mem::take(&mut self.read);
         read.update(arguments.join("\0"));
         let launch = Launch {
@@ -183,8 +186,7 @@ impl<'a> Draft<'a> {
             fingerprint: read.finalize().into(),
             needs,
             liveness,
-            last_removal: 0,
-            turn: Duration::ZERO,
+            epoch: 0,
         };
         self.plan.launches.entry(program).or_insert(launch)
     }

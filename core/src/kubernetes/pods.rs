@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::decide::Fact;
 use super::host::{Network, Program, Request};
-use super::local::Pods;
+use super::local::{Options, Pods};
 use super::nodes::MEMBER_LABEL;
 use super::plan::Draft;
 use super::purpose::Purpose;
@@ -187,6 +187,11 @@ fn add_kubelet(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
     }
     if !machine.drop_ins.kubelet.is_empty() {
         arguments.push(format!("--config-dir={}", draft.path("etc-kubelet")));
+    }
+    let Options { labels, taints, .. } = &draft.local.options;
+    arguments.extend(labels.iter().map(|label| format!("--node-labels={label}")));
+    if !taints.is_empty() {
+        arguments.push(format!("--register-with-taints={}", taints.join(",")));
     }
     let health = SocketAddrV4::new(Ipv4Addr::LOCALHOST, HEALTH_PORT);
     let liveness = Request::get(health, None, "/healthz");

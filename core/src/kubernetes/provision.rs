@@ -10,6 +10,7 @@ use tonic::{Code, Status};
 
 use super::context::{Context, Held, RESTORE_INTERVAL, Seated};
 use super::credential::Credential;
+use super::encryption;
 use super::error::Error::{self, NeedsOperator, Transient};
 use super::purpose::Purpose;
 use super::secrets::Secrets;
@@ -23,7 +24,7 @@ use crate::raft::rpc::peers::with_timeout;
 use crate::runtime::{self, WallTime};
 use crate::state::Response;
 use crate::state::kubernetes::grant;
-use crate::tls::ApiKey;
+use crate::tls::{ApiKey, secrets_key};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A transient error this soon after the start is normal, because the store has no leader yet.
@@ -76,6 +77,9 @@ async fn provide(context: &Context) -> Result<(), Error> {
         let settings = settings.ok_or_else(|| Error::transient("the cluster has no Kubernetes"))?;
         return propose(context, Change::Enable(settings)).await;
     };
+    if !row.spare_only {
+        encryption::obtain(context, kubernetes).await?;
+    }
     let asked = context.local.seat(row);
     if !has_seat(&view, asked) {
         let asked = next_seat(kubernetes, row, asked).map_err(NeedsOperator)?;
@@ -84,6 +88,7 @@ async fn provide(context: &Context) -> Result<(), Error> {
     if row.spare_only {
         // The directory may have been a control plane's before.
         context.prune("pki", |name| name.ends_with(".pem"))?;
+        context.prune(secrets_key::FOLDER, |_| false)?;
     } else {
         let Some(keys) = &kubernetes.keys else {
             return replace_keys(context, 1).await;
@@ -126,6 +131,9 @@ async fn restore_keys(context: &Context) -> Result<(), Error> {
         let pem = credential.certificate_pem() + &credential.key_pem();
         context.restore(&purpose.file(), pem.as_bytes()).await?;
     }
+    if let Some(key) = &held.secrets_key {
+        encryption::keep(context, key).await?;
+    }
     if let Some(secrets) = &held.secrets {
         let _alone = context.proposing.lock().await;
         let message = secrets.to_message().encode_to_vec();
@@ -156,7 +164,7 @@ pub(super) async fn propose(context: &Context, change: Change) -> Result<(), Err
 }
 
 /// The other members that are not workers, the leader first.
-fn control_planes(context: &Context, view: &MemberView) -> Vec<NodeId> {
+pub(super) fn control_planes(context: &Context, view: &MemberView) -> Vec<NodeId> {
     let is_other = |row: &&Member| !row.spare_only && row.id != context.me().0;
     let rows = view.members.values().filter(is_other);
     let mut nodes: Vec<_> = rows.map(|row| NodeId(row.id)).collect();
@@ -165,7 +173,7 @@ fn control_planes(context: &Context, view: &MemberView) -> Vec<NodeId> {
     nodes
 }
 
-async fn signing_time(context: &Context) -> Result<WallTime, Error> {
+pub(super) async fn signing_time(context: &Context) -> Result<WallTime, Error> {
     context
         .node
         .clocks
@@ -174,11 +182,11 @@ async fn signing_time(context: &Context) -> Result<WallTime, Error> {
         .map_err(Error::transient)
 }
 
-fn in_time<T>(context: &Context, message: T) -> tonic::Request<T> {
+pub(super) fn in_time<T>(context: &Context, message: T) -> tonic::Request<T> {
     with_timeout(message, context.node.replica().timing().request_timeout())
 }
 
-fn refusal(view: &MemberView, node: NodeId, status: Status) -> Error {
+pub(super) fn refusal(view: &MemberView, node: NodeId, status: Status) -> Error {
     Error::from(status).reworded(|line| format!("{}: {line}", view.name(node)))
 }
 
@@ -266,7 +274,7 @@ async fn obtain_secrets(
     context.write(SECRETS, file).await?;
     context.findings().held = Arc::new(Held {
         secrets: Some(Arc::new(secrets)),
-        credentials: held.credentials.clone(),
+        ..Held::clone(&held)
     });
     Ok(())
 }
@@ -281,7 +289,13 @@ async fn fetch(
     for node in control_planes(context, view) {
         let mut client = context.node.replica().peers().membership(node);
         let generation = keys.generation;
-        let request = in_time(context, KubernetesSecretsRequest { generation });
+        let request = in_time(
+            context,
+            KubernetesSecretsRequest {
+                generation,
+                key_name: String::new(),
+            },
+        );
         match client.share_secrets(request).await {
             Ok(reply) => match Secrets::open(reply.into_inner()) {
                 Some(secrets) if secrets.are(keys) => return Ok(Some(secrets)),

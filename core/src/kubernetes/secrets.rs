@@ -4,6 +4,8 @@
 //! plane gains no right by also holding the keys of the CAs. It signs its own certificates, and can
 //! renew them without a leader.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 
@@ -14,6 +16,7 @@ use crate::proto::join::KubernetesSecrets;
 use crate::proto::store::KubernetesKeys;
 use crate::runtime::WallTime;
 use crate::tls::kubernetes::create_authority;
+use crate::tls::user_request::UserRequest;
 use crate::tls::{ApiKey, TlsError};
 
 /// Private keys, and the public half that belongs to them.
@@ -71,6 +74,7 @@ impl Secrets {
             cluster_key: der(&self.cluster),
             proxy_key: der(&self.proxy),
             accounts_key: der(&self.accounts),
+            secrets_key: Bytes::new(),
         }
     }
 
@@ -79,6 +83,21 @@ impl Secrets {
         let own = &self.public;
         (&own.cluster_ca, &own.proxy_ca, &own.accounts_key)
             == (&keys.cluster_ca, &keys.proxy_ca, &keys.accounts_key)
+    }
+
+    /// Issues a person's certificate. The caller has checked its names.
+    pub(super) fn certify_user(
+        &self,
+        request: &UserRequest,
+        now: WallTime,
+        life: Duration,
+    ) -> Result<CertificateDer<'static>, TlsError> {
+        request.issue(
+            (&self.public.cluster_ca, &self.cluster),
+            serial(),
+            now,
+            life,
+        )
     }
 
     /// Issues the certificate that `member` has for `purpose`, for the public key `spki`.

@@ -11,16 +11,16 @@ use tonic::Status;
 use super::context::{Context, OwnNode, Seated};
 use super::purpose::Purpose;
 use super::secrets::Secrets;
-use super::{addons, nodes, provision, status};
+use super::{addons, encryption, nodes, progress, provision, rollout, status};
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::{
     AddonRequest, Done, DrainRequest, KubernetesStatusReply, KubernetesStatusRequest,
-    RotateKubernetesKeysRequest,
+    RotateKubernetesKeysRequest, SecretsKeyRequest,
 };
 use crate::proto::join::{
     CertifyReply, CertifyRequest, Enrolled, KubernetesSecrets, KubernetesSecretsRequest,
-    ProgramsReply, ProgramsRequest,
+    ProgramsReply, ProgramsRequest, ProgressRequest,
 };
 use crate::proto::store::kubernetes_change::Change;
 use crate::proto::store::{KubernetesKeys, Seat};
@@ -48,6 +48,12 @@ impl Service for KubernetesService {
                     let from = sender(peer)?;
                     call.unary(|it| self.enroll(from, it)).await
                 }
+                "/quorate.join.v1.Membership/Progress" => {
+                    call.unary(|_: ProgressRequest| async {
+                        Ok(progress::own(&self.context).await)
+                    })
+                    .await
+                }
                 "/quorate.join.v1.Membership/Certify" => {
                     let from = sender(peer)?;
                     call.unary(|it| self.certify(from, it)).await
@@ -70,6 +76,13 @@ impl Service for KubernetesService {
                 "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
                     call.unary(|_: RotateKubernetesKeysRequest| self.rotate())
                         .await
+                }
+                "/quorate.admin.v1.Admin/ConfigureKubernetes" => {
+                    call.unary(|it| async { Ok(rollout::configure(&self.context, it).await?) })
+                        .await
+                }
+                "/quorate.admin.v1.Admin/ExportSecretsKey" => {
+                    call.unary(|it| self.export_key(it)).await
                 }
                 _ => Err(unknown_method(path)),
             }
@@ -141,6 +154,14 @@ impl KubernetesService {
         if !is_control_plane(&view, from) {
             return Err(Status::permission_denied("the caller is no control plane"));
         }
+        if !request.key_name.is_empty() {
+            let key = encryption::find(&self.context, &request.key_name)?;
+            let key = key.ok_or_else(|| Status::not_found("the key is not here"))?;
+            return Ok(KubernetesSecrets {
+                secrets_key: key.to_text().into(),
+                ..KubernetesSecrets::default()
+            });
+        }
         let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
         let keys = keys.filter(|keys| keys.generation == request.generation);
         let keys = keys.ok_or_else(|| Status::unavailable("this node knows other keys"))?;
@@ -185,6 +206,11 @@ impl KubernetesService {
         Ok(Done { text })
     }
 
+    async fn export_key(&self, request: SecretsKeyRequest) -> Result<Done, Status> {
+        let text = encryption::export(&self.context, request.create).await?;
+        Ok(Done { text })
+    }
+
     pub(super) async fn rotate(&self) -> Result<Done, Status> {
         let view = self.context.node.newest_view();
         let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
@@ -197,7 +223,7 @@ impl KubernetesService {
         }
         provision::replace_keys(&self.context, keys.generation + 1).await?;
         Ok(Done {
-            text: "Kubernetes has new keys, and each member restarts its programs. Two things are left to do:\n\
+            text: "Kubernetes has new keys, and each member restarts its programs. The key of the Secrets stays. Two things are left to do:\n\
                    * restart each pod that uses the API, because its token and its ca.crt are void\n\
                    * replace each file from `quorate kubeconfig`"
                 .to_owned(),

@@ -66,7 +66,7 @@ async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, Error> {
 }
 
 /// A member's text without the characters that would control a terminal.
-fn printable(text: &str, longest: usize) -> String {
+pub(super) fn printable(text: &str, longest: usize) -> String {
     let letters = text.chars().filter(|letter| !letter.is_control());
     letters.take(longest).collect()
 }
@@ -106,6 +106,7 @@ pub(super) fn summarize(
             None => note("no report"),
         }
     }
+    problems.extend(super::rollout::line(view));
     let keys_exposed = kubernetes.keys.is_some_and(|keys| keys.exposed);
     let versions = Vec::from_iter(versions);
     let mut lines = vec![format!(
@@ -120,6 +121,7 @@ pub(super) fn summarize(
             .map(|it| printable(it, 4 * LONGEST_LINE)),
     );
     lines.extend(problems.iter().cloned());
+    lines.extend(super::encryption::line(view).map(str::to_owned));
     if keys_exposed {
         let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-ca --now` and then `quorate rotate-kubernetes-keys`";
         lines.push(advice.to_owned());

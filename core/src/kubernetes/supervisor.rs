@@ -20,12 +20,15 @@ use tokio::sync::oneshot;
 
 use super::context::{Context, Held, OwnNode, RESTORE_INTERVAL, Seated};
 use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, problem};
+use super::encryption;
 use super::error::Error;
 use super::host::{MachineChange, Network, Process, Program};
 use super::plan::{FOLDERS, Plan};
+use super::progress::Running;
 use super::provision::has_seat;
 use crate::membership::MemberView;
 use crate::runtime::{self, Instant};
+use crate::tls::secrets_key;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -240,10 +243,12 @@ impl Supervisor {
         }
         for (&program, seen) in &mut self.seen {
             let wanted = plan.launches.get(&program);
-            if let (Some(run), Some(launch)) = (&mut seen.run, wanted)
-                && run.last_removal < launch.last_removal
-            {
-                run.outdated.get_or_insert(now);
+            if let Some(launch) = wanted.filter(|it| it.fingerprint != seen.settings) {
+                // New settings wait for no backoff, and are not blamed for earlier ends.
+                (seen.settings, seen.ends, seen.last_end) = (launch.fingerprint, 0, None);
+            }
+            if let Some(run) = &mut seen.run {
+                run.has_turn = run.epoch < self.context.findings().due_epoch;
             }
             let process = self.processes.get_mut(&program);
             assert_eq!(
@@ -265,8 +270,8 @@ impl Supervisor {
                                 started: now,
                                 alive: None,
                                 terminated: None,
-                                last_removal: launch.last_removal,
-                                outdated: None,
+                                epoch: launch.epoch,
+                                has_turn: false,
                             });
                         }
                         Err(error) => note_end(program, seen, error.to_string()),
@@ -289,6 +294,8 @@ impl Supervisor {
             let problem = wanted.and_then(|launch| problem(launch, seen, &facts));
             self.context.note(program.name(), problem);
         }
+        let seen = self.seen.clone();
+        self.context.findings().running = Running { plan, seen };
     }
 
     async fn finish(mut self, ending: Ending) {
@@ -316,7 +323,8 @@ impl Supervisor {
         }
         if ending == Ending::Removed {
             assert!(self.processes.is_empty(), "a program outlives its keys");
-            for folder in FOLDERS.into_iter().chain(["pki"]) {
+            let copy = encryption::is_held_elsewhere(&context).then_some(secrets_key::FOLDER);
+            for folder in FOLDERS.into_iter().chain(["pki"]).chain(copy) {
                 context.report("files", &context.prune(folder, |_| false));
             }
         }

@@ -28,6 +28,7 @@ fn local() -> Local {
         directory: "/data/kubernetes".into(),
         store: "unix:///data/kubernetes/store.socket".to_owned(),
         enable: None,
+        options: super::Options::default(),
         node_ip: None,
         machine_ip: Some(Ipv4Addr::new(192, 0, 2, 77)),
         api_port: 6443,
@@ -66,6 +67,7 @@ fn cluster() -> (MemberView, Arc<Secrets>) {
         }),
         keys: Some(secrets.public.clone()),
         seats,
+        ..Kubernetes::default()
     });
     (view, Arc::new(secrets))
 }
@@ -82,6 +84,7 @@ fn ask_for_all(view: &MemberView, node: NodeId, secrets: &Arc<Secrets>) -> Held 
     Held {
         secrets: Some(Arc::clone(secrets)).filter(|_| node != WORKER),
         credentials: credentials.collect(),
+        secrets_key: None,
     }
 }
 
@@ -129,10 +132,10 @@ fn removal_denies_every_client_certificate_of_the_member_and_ends_its_watches() 
     view.tombstones.insert(WORKER, tombstone);
     view.kubernetes.as_mut().unwrap().seats.pop();
     let after = plan(&view, CONTROL_PLANE, &held);
-    let denies = |plan: &Plan| plan.files["etc/authorization.json"].contains(&member_group(2));
+    let denies = |plan: &Plan| !plan.files["etc/authorization.json"].contains(&member_group(2));
     assert!(!denies(&before) && denies(&after));
     assert_eq!(restarted(&before, &after), []);
-    let outdated = after.launches.iter().filter(|(_, it)| it.last_removal == 9);
+    let outdated = after.launches.iter().filter(|(_, it)| it.epoch > 9);
     assert!(outdated.map(|(it, _)| *it).eq([Program::ApiServer]));
     assert_eq!(after.network.unwrap().routes, []);
 }
@@ -251,7 +254,7 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
     assert!(!summary.ready);
     assert_eq!(
         summary.text,
-        "kubernetes: 1.34.3, 0 of 1 API servers ready, 1 of 2 nodes ready\n  m1: no report: gone\n  m2: ab"
+        "kubernetes: 1.34.3, 0 of 1 API servers ready, 1 of 2 nodes ready\n  m1: no report: gone\n  m2: ab\n  secrets: Quorate does not encrypt them; to begin, run `quorate kubernetes secrets-key --create > FILE`"
     );
 }
 

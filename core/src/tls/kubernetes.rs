@@ -16,9 +16,8 @@ use super::name::parse;
 use super::{ApiKey, KeyHash, TlsError, Validity};
 use crate::runtime::WallTime;
 
-/// How long a certificate is valid. The tombstone of a removed member lasts a month longer, and
-/// the API servers refuse the member for that long.
-const LIFE: Duration = Duration::from_secs(335 * 24 * 3_600);
+/// How long a certificate is valid.
+pub(super) const LIFE: Duration = Duration::from_secs(335 * 24 * 3_600);
 /// The OID of the attribute in which Kubernetes reads a group.
 const ORGANIZATION: [u64; 4] = [2, 5, 4, 10];
 

@@ -13,6 +13,8 @@
 //! | `client_authority.rs` | [`ClientAuthority`]: the CA of the client port, with P-256 keys |
 //! | `client_port.rs` | [`ClientPort`]: handshakes with clients, by that CA or by the operator's files |
 //! | `kubernetes.rs` | the certificates of Kubernetes |
+//! | `user_request.rs` | a person's request for a certificate of Kubernetes |
+//! | `secrets_key.rs` | the key that encrypts the Secrets of Kubernetes |
 //! | `request.rs` | certificate signing requests: creation and strict checks |
 //! | `validity.rs` | dates of certificates, and when to renew them |
 //! | `peer.rs` | authorization of a peer by the member view, as pure functions |
@@ -52,9 +54,11 @@ pub mod peer;
 pub mod pem;
 pub mod provider;
 pub mod request;
+pub mod secrets_key;
 pub mod signature_cache;
 #[cfg(test)]
 mod tests;
+pub mod user_request;
 pub mod validity;
 pub mod verifier;
 

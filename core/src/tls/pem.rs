@@ -80,7 +80,7 @@ fn write(label: &str, der: &[u8]) -> String {
 }
 
 /// The blocks with this label. `None` when one of them has no end or cannot be decoded.
-fn read(label: &str, text: &str) -> Option<Vec<Zeroizing<Vec<u8>>>> {
+pub(super) fn read(label: &str, text: &str) -> Option<Vec<Zeroizing<Vec<u8>>>> {
     let (begin, end) = (
         format!("-----BEGIN {label}-----"),
         format!("-----END {label}-----"),

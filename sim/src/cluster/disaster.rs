@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate::etcd_file::{Export, Import, Sealing};
 use quorate::node::config::NodeConfig;
 use quorate::node::recover::StoppedNode;
-use quorate::node::restore::restore;
+use quorate::node::restore::{EncryptedSecrets, restore};
 use quorate::proto::etcdserverpb::{
     AuthRoleDeleteRequest, AuthUserDeleteRequest, DeleteRangeRequest, RangeRequest,
 };
@@ -70,7 +70,7 @@ impl Rescue {
             }
             Self::Restore(file) => {
                 let mut file = Import::open(Cursor::new(file), Sealing::Hashed).map_err(text)?;
-                restore(config, &mut file, None).map_err(text)?;
+                restore(config, &mut file, None, &EncryptedSecrets::Refuse).map_err(text)?;
             }
         }
         Ok(())

@@ -132,8 +132,10 @@ pub(super) struct Run {
     hangs: bool,
     /// What it has read at its start.
     pub(super) files: Files,
-    /// The file in which an API server finds the removed members.
+    /// The file in which an API server finds the members.
     authorization: String,
+    /// All versions of that file since its start. Their members may have open watches.
+    pub(super) authorized: String,
 }
 
 impl Run {
@@ -284,7 +286,7 @@ impl Machine {
             .subject
             .groups
             .iter()
-            .any(|it| server.authorization.contains(it))
+            .any(|it| it.starts_with("member:") && !server.authorization.contains(it))
         {
             return Some((500, String::new()));
         }
@@ -364,7 +366,8 @@ impl Process for FakeProcess {
         if run.hangs {
             return None;
         }
-        if let Some(file) = reloaded.flatten() {
+        if let Some(file) = reloaded.flatten().filter(|it| *it != run.authorization) {
+            run.authorized += &file;
             run.authorization = file;
         }
         // Only these two are probed, so only their hanging can be noticed.

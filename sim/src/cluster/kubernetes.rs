@@ -118,7 +118,7 @@ impl<E: Engine> Cluster<'_, E> {
             };
             keys.insert(server.files.of("--service-account-signing-key-file"));
             // A member that was removed after the start may still have open watches.
-            let denies = |group: String| server.files.of("--authorization-config").contains(&group);
+            let denies = |group: String| !server.authorized.contains(&group);
             let mut removed = view.tombstones.keys();
             if let Some(id) = removed.find(|id| !denies(format!("member:{:016x}", id.0))) {
                 return Err(format!("{host} may serve the removed member {id}"));

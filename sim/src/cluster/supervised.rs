@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 use quorate::event::Event;
-use quorate::kubernetes::{Ending, Kubernetes, Local, Pods};
+use quorate::kubernetes::{Ending, Kubernetes, Local, Options, Pods};
 use quorate::node::NodeHandle;
 use quorate::proto::store::KubernetesSettings;
 use quorate::runtime;
@@ -45,6 +45,10 @@ impl Supervised {
                 service_range: "172.17.0.0/16".to_owned(),
                 ..KubernetesSettings::default()
             }),
+            options: Options {
+                keeps_secrets_plain: node.identity().cluster.0.is_multiple_of(2),
+                ..Options::default()
+            },
             node_ip: None,
             machine_ip: None,
             api_port: 6443,

@@ -120,7 +120,10 @@ fn a_worker_is_refused_the_keys_and_certificates_of_the_control_plane<E: Engine>
             let signer = view.members.values().find(|row| !row.spare_only);
             let signer = signer.expect("a control plane");
             let mut client = replica.peers().membership(NodeId(signer.id));
-            let secrets = client.share_secrets(KubernetesSecretsRequest { generation: 1 });
+            let secrets = client.share_secrets(KubernetesSecretsRequest {
+                generation: 1,
+                key_name: String::new(),
+            });
             let mut codes = vec![secrets.await.err().map(|status| status.code())];
             for purpose in ["admin", "api-server", "front-proxy", "kubelet"] {
                 let certified = client.certify(CertifyRequest {

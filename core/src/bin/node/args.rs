@@ -106,7 +106,7 @@ pub(crate) enum Command {
     /// Remove an add-on from Kubernetes.
     #[command(long_about = kubernetes::addons::ABOUT_DISABLE)]
     Disable(kubernetes::addons::DisableArguments),
-    /// Get the programs of Kubernetes.
+    /// Get the programs of Kubernetes, change its settings, or save the key of its Secrets.
     #[command(subcommand)]
     Kubernetes(fetch::KubernetesCommand),
     /// Run kubectl with all rights, on a control plane.

@@ -15,14 +15,16 @@ use crate::join::clock_skew::check_clock;
 use crate::membership::MemberView;
 use crate::node::config::NodeConfig;
 use crate::node::error::NodeError;
-use crate::proto::etcdserverpb::{PutRequest, RangeRequest};
+use crate::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use crate::proto::store::command::Body;
 use crate::proto::store::{ClusterInit, LeaseGrant, LogId};
-use crate::runtime;
+use crate::runtime::{self, Access};
+use crate::state::kubernetes_secrets::StoredSecrets;
 use crate::state::{self, Reader, State, StateError};
-use crate::storage::data_dir::{Directory, NodeRecord};
+use crate::storage::data_dir::{Directory, KUBERNETES, NodeRecord};
 use crate::storage::sqlite::{Checkpointer, Databases, OpenMode};
 use crate::storage::staging::Origin;
+use crate::tls::secrets_key::{FOLDER, SecretsKey};
 
 /// The entry whose state the file is.
 const IMPORTED: LogId = LogId { term: 1, index: 1 };
@@ -31,6 +33,16 @@ const CHECKPOINT_EVERY: u32 = 32;
 /// Time to live of a key whose lease is not in the file. The key was meant to expire, so it must
 /// not stay for ever.
 const LOST_LEASE_SECONDS: i64 = 60;
+
+/// What becomes of the Secrets of Kubernetes that Quorate has had encrypted.
+pub enum EncryptedSecrets {
+    /// A file with such Secrets is refused.
+    Refuse,
+    /// They must be of this key, which the new node keeps.
+    Open(SecretsKey),
+    /// They are deleted.
+    Delete,
+}
 
 /// A new cluster.
 #[derive(Clone, Debug)]
@@ -56,6 +68,18 @@ pub enum RestoreError {
     Inhabited {
         /// The directory.
         directory: String,
+    },
+    /// The key of the Secrets was not given.
+    #[error(
+        "the snapshot has Secrets of Kubernetes that are encrypted with the key {name}, and that key was not given. Add --secrets-key FILE, \
+         with the output of `quorate kubernetes secrets-key` or with kubernetes/{FOLDER}/{name} from the data directory of a \
+         control plane. If the key is lost, --without-secrets restores all but these Secrets ({count})"
+    )]
+    LacksKey {
+        /// The name of the key.
+        name: String,
+        /// The number of its Secrets.
+        count: usize,
     },
     /// The file cannot be used.
     #[error(transparent)]
@@ -88,12 +112,13 @@ where
 /// The cluster begins at the `chosen` revision, or at that of the clock.
 ///
 /// # Errors
-/// When the directory has content or cannot be written, or when the file is damaged. The directory
-/// is then as it was.
+/// When the directory has content or cannot be written, when the file is damaged, or when its
+/// Secrets need another key. The directory is then as it was.
 pub fn restore(
     config: &NodeConfig,
     file: &mut Import<impl Read + Seek>,
     chosen: Option<Revision>,
+    secrets: &EncryptedSecrets,
 ) -> Result<Restored, RestoreError> {
     check_clock(runtime::wall()).map_err(NodeError::Clock)?;
     let revision = first_revision(file.summary().revision, chosen, runtime::wall())?;
@@ -104,7 +129,7 @@ pub fn restore(
         return Err(RestoreError::Inhabited { directory });
     }
     let (_lock, staging) = directory.begin(Origin::Restore)?;
-    let built = staging.build(|staged| create_cluster(staged, config, file, revision));
+    let built = staging.build(|staged| create_cluster(staged, config, file, revision, secrets));
     if built.is_err() {
         // Return the first error, not the cleanup's.
         let _ = staging
@@ -119,6 +144,7 @@ fn create_cluster(
     config: &NodeConfig,
     file: &mut Import<impl Read + Seek>,
     revision: Revision,
+    secrets: &EncryptedSecrets,
 ) -> Result<(NodeRecord, Restored), RestoreError> {
     let (record, view) = create_identity(staged, config)?;
     let identity = record.identity;
@@ -134,8 +160,50 @@ fn create_cluster(
         })
     }));
     commands.extend(compaction_of_kubernetes(file.summary(), revision));
+    commands.extend(unreadable_secrets(&place, secrets)?);
     own_entries::write(&place, &mut state, identity.node, commands)?;
-    Ok((record, describe(&place, identity)?))
+    let restored = describe(&place, identity)?;
+    if let EncryptedSecrets::Open(key) = secrets {
+        let kept = keep_key(config, key);
+        kept.map_err(|error| NodeError::Rejected(format!("writing {}: {error}", key.file())))?;
+    }
+    Ok((record, restored))
+}
+
+/// The deletions of the Secrets that no API server could read. One such Secret would keep all API
+/// servers from becoming ready.
+fn unreadable_secrets(
+    place: &Databases,
+    wanted: &EncryptedSecrets,
+) -> Result<Vec<Body>, RestoreError> {
+    let stored = StoredSecrets::read(&Reader::open(place)?);
+    let stored = stored.map_err(|error| NodeError::Rejected(error.to_string()))?;
+    let delete = |key| {
+        Body::DeleteRange(DeleteRangeRequest {
+            key,
+            ..DeleteRangeRequest::default()
+        })
+    };
+    let mut deletions = Vec::new();
+    for (name, keys) in stored.encrypted {
+        let count = keys.len();
+        match wanted {
+            EncryptedSecrets::Open(key) if key.name() == name => {}
+            EncryptedSecrets::Delete => deletions.extend(keys.into_iter().map(delete)),
+            _ => return Err(RestoreError::LacksKey { name, count }),
+        }
+    }
+    Ok(deletions)
+}
+
+fn keep_key(config: &NodeConfig, key: &SecretsKey) -> std::io::Result<()> {
+    let (disk, directory) = (runtime::disk(), config.data_dir.join(KUBERNETES));
+    disk.create_directory(&directory.join(FOLDER))?;
+    disk.write(
+        &directory.join(key.file()),
+        key.to_text().as_bytes(),
+        Access::Private,
+    )
 }
 
 /// Replaces the empty state with that of the file.

@@ -81,6 +81,8 @@ impl Service for AdminService {
                 }
                 "/quorate.admin.v1.Admin/KubernetesStatus"
                 | "/quorate.admin.v1.Admin/ChangeAddon"
+                | "/quorate.admin.v1.Admin/ConfigureKubernetes"
+                | "/quorate.admin.v1.Admin/ExportSecretsKey"
                 | "/quorate.admin.v1.Admin/Drain"
                 | "/quorate.admin.v1.Admin/RotateKubernetesKeys" => {
                     let service = self.node.kubernetes()?;

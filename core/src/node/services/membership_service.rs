@@ -113,6 +113,7 @@ impl Service for MembershipService {
                     call.unary(|it| self.hand_over_signer(from, it)).await
                 }
                 "/quorate.join.v1.Membership/Enroll"
+                | "/quorate.join.v1.Membership/Progress"
                 | "/quorate.join.v1.Membership/Certify"
                 | "/quorate.join.v1.Membership/ShareSecrets"
                 | "/quorate.join.v1.Membership/Programs" => {

@@ -23,7 +23,7 @@ pub fn command(body: Body) -> Command {
     Command {
         format: FORMAT,
         feature_level: match &body {
-            Body::KubernetesChange(_) => super::kubernetes::FEATURE_LEVEL,
+            Body::KubernetesChange(it) => super::kubernetes::feature_level(it.change.as_ref()),
             Body::Sql(sql) if matches!(sql.action, Some(Action::Token(_))) => 5,
             Body::Sql(_) => 3,
             Body::SkipRevisions(_) => 4,

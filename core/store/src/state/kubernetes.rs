@@ -7,10 +7,12 @@ use std::net::Ipv4Addr;
 
 use super::cidr::Cidr;
 use crate::proto::store::kubernetes_change::Change;
-use crate::proto::store::{Kubernetes, KubernetesSettings, Member, Seat};
+use crate::proto::store::{Kubernetes, KubernetesSettings, Member, Rollout, RolloutPhase, Seat};
 
 /// The feature level of the commands about Kubernetes.
 pub const FEATURE_LEVEL: u32 = 3;
+/// The feature level of rollouts, of encryption, and of the settings that came with them.
+pub const ROLLOUT_LEVEL: u32 = 6;
 /// How many minor versions a kubelet may be older than an API server.
 const KUBELET_LAG: u32 = 3;
 
@@ -162,6 +164,64 @@ pub fn grant(kubernetes: &Kubernetes, member: &Member, asked: Seat) -> Result<Se
     Ok(seat)
 }
 
+/// The feature level of a change. An older member would drop the fields that it does not know.
+pub(super) fn feature_level(change: Option<&Change>) -> u32 {
+    match change {
+        Some(Change::Enable(it)) if it.arguments.is_empty() => FEATURE_LEVEL,
+        Some(Change::Keys(_) | Change::Seat(_)) | None => FEATURE_LEVEL,
+        Some(_) => ROLLOUT_LEVEL,
+    }
+}
+
+/// Checks that `new` may replace the settings of the cluster.
+///
+/// # Errors
+/// With the rule that they break.
+pub fn check_settings(kubernetes: &Kubernetes, new: &KubernetesSettings) -> Result<(), String> {
+    let fixed = |it: &KubernetesSettings| {
+        (
+            it.pod_range.clone(),
+            it.service_range.clone(),
+            it.foreign_network,
+        )
+    };
+    if kubernetes.settings.as_ref().map(fixed) != Some(fixed(new)) {
+        return Err("--pod-range, --service-range and --pod-network cannot change after the first start: leave them out".to_owned());
+    }
+    let ranges = Ranges::of(new)?;
+    kubernetes
+        .seats
+        .iter()
+        .try_for_each(|seat| ranges.exclude(seat.address.into()))
+}
+
+/// Takes the next step of a rollout.
+///
+/// # Errors
+/// When another step came first, or the settings are invalid.
+pub fn roll(kubernetes: &mut Kubernetes, mut next: Rollout) -> Result<(), &'static str> {
+    let last = kubernetes.rollout.clone().unwrap_or_default();
+    if next.step != last.step + 1 {
+        return Err("the settings of Kubernetes were changed meanwhile");
+    }
+    // The way back stays open, also if a new seat has made the settings invalid.
+    let is_back = next.settings == last.settings
+        && matches!(next.phase(), RolloutPhase::Back | RolloutPhase::Undone);
+    if !is_back
+        && next
+            .settings
+            .as_ref()
+            .is_none_or(|it| check_settings(kubernetes, it).is_err())
+    {
+        return Err("the settings of Kubernetes are invalid");
+    }
+    if next.phase() == RolloutPhase::Done {
+        std::mem::swap(&mut kubernetes.settings, &mut next.settings);
+    }
+    kubernetes.rollout = Some(next);
+    Ok(())
+}
+
 /// Applies a change. A rejected change leaves `kubernetes` as it was.
 pub(super) fn change(
     kubernetes: &mut Kubernetes,
@@ -180,6 +240,22 @@ pub(super) fn change(
                 return Err("the keys of Kubernetes were replaced meanwhile");
             }
             kubernetes.keys = Some(keys.clone());
+        }
+        Change::Rollout(next) => roll(kubernetes, next.clone())?,
+        Change::Encryption(next) => {
+            let last = kubernetes.encryption.clone().unwrap_or_default();
+            if kubernetes.settings.is_none() || last.in_use || next.step != last.step + 1 {
+                return Err("the key of the Secrets was chosen meanwhile");
+            }
+            let next = kubernetes.encryption.insert(next.clone());
+            next.is_saved = last.is_saved && last.key_name == next.key_name;
+        }
+        Change::KeySaved(name) => {
+            let named = kubernetes
+                .encryption
+                .as_mut()
+                .filter(|it| it.key_name == *name);
+            named.ok_or("the Secrets have another key")?.is_saved = true;
         }
         Change::Seat(asked) => {
             let member = members.iter().find(|member| member.id == asked.node);
@@ -204,7 +280,7 @@ pub(super) fn forget(kubernetes: &mut Kubernetes, member: &Member) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::store::KubernetesKeys;
+    use crate::proto::store::{Encryption, KubernetesKeys};
 
     /// Member 4 is a worker.
     fn member(id: u64) -> Member {
@@ -280,6 +356,27 @@ mod tests {
             };
             assert!(grant(&kubernetes, &member(4), asked).is_err(), "{address}");
         }
+    }
+
+    #[test]
+    fn key_of_the_secrets_is_replaced_only_before_its_use() {
+        let mut kubernetes = cluster();
+        let steps = [
+            (1, "a", false),
+            (1, "b", false),
+            (2, "c", true),
+            (3, "d", true),
+        ];
+        let taken = steps.map(|(step, name, in_use)| {
+            let next = Encryption {
+                step,
+                key_name: name.to_owned(),
+                in_use,
+                is_saved: false,
+            };
+            apply(&mut kubernetes, &Change::Encryption(next))
+        });
+        assert_eq!(taken, [true, false, true, false]);
     }
 
     #[test]

@@ -18,6 +18,7 @@
 //! | `change`, `txn`, `compare`, `lease`, `compact`, `cluster_tables` | the commands |
 //! | `auth`, `auth_tables`, `key_set` | users, roles and their rights; who may give a command; sets of keys |
 //! | `kubernetes`, `cidr` | the settings, keys and seats of Kubernetes; ranges of addresses |
+//! | `kubernetes_secrets` | which keys encrypt the Secrets in the keyspace |
 //! | `keys` | the CAs, their rotation, and the certificates of clients |
 //! | `cluster_time` | the time by which tokens expire |
 //! | `alarms` | what keeps the cluster from taking writes |
@@ -72,6 +73,7 @@ mod key_set;
 mod keys;
 mod keyspace;
 pub mod kubernetes;
+pub mod kubernetes_secrets;
 mod lease;
 mod lease_clock;
 mod position;

@@ -10,7 +10,8 @@ use quorate::bbolt::FileError;
 use quorate::etcd_file::{Import, ImportError, Sealing, Summary};
 use quorate::ids::Revision;
 use quorate::node::NodeError;
-use quorate::node::restore::{RestoreError, restore};
+use quorate::node::restore::{EncryptedSecrets, RestoreError, restore};
+use quorate::tls::secrets_key::SecretsKey;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -46,6 +47,12 @@ pub(crate) struct Arguments {
     /// client has seen.
     #[arg(long, value_name = "N")]
     revision: Option<i64>,
+    /// The output of `quorate kubernetes secrets-key`. A snapshot with encrypted Secrets needs it.
+    #[arg(long, value_name = "FILE")]
+    secrets_key: Option<PathBuf>,
+    /// Leave the encrypted Secrets of Kubernetes out, because their key is lost.
+    #[arg(long, conflicts_with = "secrets_key")]
+    without_secrets: bool,
     #[command(flatten)]
     pub(super) file: ConfigFile,
     #[command(flatten)]
@@ -69,15 +76,31 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             ),
         ));
     }
+    let secrets = match &arguments.secrets_key {
+        Some(file) => {
+            let text = std::fs::read(file).context(Exit::Failed, file.display())?;
+            let key =
+                SecretsKey::from_text(&text).ok_or("not from `quorate kubernetes secrets-key`");
+            EncryptedSecrets::Open(key.context(Exit::Failed, file.display())?)
+        }
+        None if arguments.without_secrets => EncryptedSecrets::Delete,
+        None => EncryptedSecrets::Refuse,
+    };
     let source = File::open(&arguments.snapshot).context(Exit::Failed, &shown)?;
     let unusable = |error: &ImportError| {
         Failure::new(Exit::Failed, format!("{shown}: {error}. {}", advice(error)))
     };
     let mut import = Import::open(source, sealing).map_err(|error| unusable(&error))?;
-    let restored = restore(&config.node, &mut import, arguments.revision.map(Revision));
+    let restored = restore(
+        &config.node,
+        &mut import,
+        arguments.revision.map(Revision),
+        &secrets,
+    );
     let restored = restored.map_err(|error| match &error {
         RestoreError::File(error) => unusable(error),
-        RestoreError::Node(NodeError::Rejected(_) | NodeError::Jump(_)) => {
+        RestoreError::LacksKey { .. }
+        | RestoreError::Node(NodeError::Rejected(_) | NodeError::Jump(_)) => {
             Failure::new(Exit::Failed, error.to_string())
         }
         RestoreError::Inhabited { .. } | RestoreError::Node(_) => {

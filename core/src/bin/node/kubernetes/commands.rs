@@ -11,6 +11,7 @@ use clap::Args;
 use quorate::kubernetes::{ADMIN_CONFIG, REMOTE_CONFIG, RUNTIME_SOCKET};
 use quorate::proto::admin::{
     DrainRequest, KubernetesStatusReply, KubernetesStatusRequest, RotateKubernetesKeysRequest,
+    SecretsKeyRequest,
 };
 use quorate::storage::data_dir::KUBERNETES;
 use tonic::Code;
@@ -37,6 +38,23 @@ Replace the CAs of Kubernetes and its key for service accounts, as after the the
 Remove the stolen member and run `quorate rotate-ca --now` first. Each member stops \
 using the old keys as soon as it hears of the new ones. It restarts its programs, so the API is \
 away for a moment. Pods keep running, but those that use the API must be restarted.";
+
+/// The long help of `quorate kubernetes secrets-key`.
+pub(super) const ABOUT_SECRETS_KEY: &str = "\
+Print the key that encrypts the Secrets in the store.
+
+No snapshot has the key, and `quorate restore --secrets-key FILE` needs it. It never changes, so \
+save it once, apart from the machines and from the snapshots.";
+
+/// `quorate kubernetes secrets-key`
+#[derive(Debug, Args)]
+pub(crate) struct SecretsKeyArguments {
+    #[command(flatten)]
+    target: Target,
+    /// If the cluster has no key, create one and encrypt all Secrets. This cannot be undone
+    #[arg(long)]
+    create: bool,
+}
 
 /// `quorate kubectl` and `quorate ctr`
 #[derive(Debug, Args)]
@@ -110,6 +128,18 @@ pub(crate) fn rotate_keys(target: &Target) -> Result<(), Failure> {
     let done = call(&target.data_dir, async |mut node| {
         Ok(node
             .rotate_kubernetes_keys(RotateKubernetesKeysRequest {})
+            .await?)
+    })?;
+    say!("{}", done.into_inner().text);
+    Ok(())
+}
+
+/// `quorate kubernetes secrets-key`
+pub(super) fn secrets_key(arguments: &SecretsKeyArguments) -> Result<(), Failure> {
+    let create = arguments.create;
+    let done = call(&arguments.target.data_dir, async |mut node| {
+        Ok(node
+            .export_secrets_key(SecretsKeyRequest { create })
             .await?)
     })?;
     say!("{}", done.into_inner().text);

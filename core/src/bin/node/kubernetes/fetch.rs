@@ -41,6 +41,12 @@ pub(crate) enum KubernetesCommand {
     /// Download the programs of a Kubernetes node, and check their sums.
     #[command(long_about = ABOUT)]
     Fetch(Arguments),
+    /// Show or change the settings of the cluster. The members restart their programs in turn.
+    #[command(long_about = super::set::ABOUT)]
+    Set(super::set::Arguments),
+    /// Print the key that encrypts the Secrets. A restore needs it.
+    #[command(long_about = super::commands::ABOUT_SECRETS_KEY)]
+    SecretsKey(super::commands::SecretsKeyArguments),
 }
 
 /// `quorate kubernetes fetch`
@@ -82,7 +88,11 @@ const LARGEST_SUMS: u64 = 64 << 10;
 
 /// `quorate kubernetes`
 pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
-    let KubernetesCommand::Fetch(arguments) = command;
+    let arguments = match command {
+        KubernetesCommand::Fetch(arguments) => arguments,
+        KubernetesCommand::Set(arguments) => return super::set::run(arguments),
+        KubernetesCommand::SecretsKey(arguments) => return super::commands::secrets_key(arguments),
+    };
     let architecture = match &arguments.architecture {
         Some(typed) => typed,
         None => releases::architecture()?,

@@ -1,6 +1,8 @@
 //! Kubernetes on the real machine.
 //!
 //! * `preflight`: checks the settings and the machine before anything is changed
+//! * `options`: the operator's arguments, labels and taints for this machine
+//! * `set`: changes the settings of the cluster
 //! * `fetch`: downloads the programs that `releases` lists
 //! * `programs`: finds the programs, and reads their versions
 //! * `drop_ins`, `images`: the operator's folders of settings and of images
@@ -25,11 +27,13 @@ mod http;
 mod images;
 mod kubectl;
 mod machine;
+mod options;
 mod preflight;
 pub(crate) mod process;
 mod programs;
 mod releases;
 pub(crate) mod remains;
+mod set;
 mod survivors;
 mod trust;
 
@@ -122,6 +126,9 @@ impl Listening {
         let Checked { local, programs } = self.checked;
         // Another user may have created the data directory since the first check.
         trust::check(&local.directory)?;
+        if let Err(error) = options::remember(&local) {
+            tracing::warn!(%error, "the next start needs --node-labels and --node-taints again");
+        }
         if let Err(error) = programs.remember(&local.directory) {
             tracing::warn!(%error, "the next start needs --kubernetes-dir again");
         }

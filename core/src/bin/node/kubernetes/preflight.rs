@@ -11,12 +11,12 @@ use quorate::kubernetes::{HEALTH_PORT, KUBELET_PORT, Local, Pods};
 use quorate::proto::store::{Kubernetes, KubernetesSettings, Seat};
 use quorate::runtime;
 use quorate::runtime::tokio::socket_path;
-use quorate::state::kubernetes::{Ranges, check_name, check_versions};
+use quorate::state::kubernetes::{Ranges, check_name, check_settings, check_versions};
 use quorate::storage::data_dir::KUBERNETES;
 use quorate::tls::PeerIdentity;
 
 use super::programs::Programs;
-use super::{Checked, PodNetwork, RunsPods, Timers, machine};
+use super::{Checked, PodNetwork, RunsPods, Timers, machine, options};
 use crate::exit::{Context, Exit, Failure};
 use crate::machine::installed;
 use crate::settings::Settings;
@@ -167,6 +167,10 @@ fn is_described(settings: &Settings) -> bool {
     settings.pods.is_some()
         || settings.node_ip.is_some()
         || settings.api_port.is_some()
+        || settings.arg.is_some()
+        || settings.node_labels.is_some()
+        || settings.node_taints.is_some()
+        || settings.encrypt_secrets.is_some()
         || cluster_settings(settings, usual_settings()) != usual_settings()
 }
 
@@ -182,6 +186,7 @@ fn usual_settings() -> KubernetesSettings {
 fn cluster_settings(typed: &Settings, rest: KubernetesSettings) -> KubernetesSettings {
     let (timers, network) = (typed.kubernetes_timers, typed.pod_network);
     KubernetesSettings {
+        arguments: rest.arguments,
         pod_range: typed.pod_range.clone().unwrap_or(rest.pod_range),
         service_range: typed.service_range.clone().unwrap_or(rest.service_range),
         upstream_timers: timers.map_or(rest.upstream_timers, |it| it == Timers::Upstream),
@@ -260,6 +265,7 @@ impl Preflight {
             self.errors.push("--api-port is 1 to 65534".to_owned());
         }
         Local {
+            options: options::read(&self.settings, seat.map(|_| &*directory), &mut self.errors),
             directory,
             store: format!("unix://{}", socket.display()),
             enable: Some(cluster).filter(|_| !is_joining),
@@ -276,11 +282,27 @@ impl Preflight {
         let stored = self.known.settings.clone();
         let rest = stored.clone().unwrap_or_else(usual_settings);
         let cluster = cluster_settings(&self.settings, rest);
-        if stored.is_some_and(|stored| stored != cluster) {
-            let error = "--pod-range, --service-range, --pod-network, --kubernetes-timers and --api-names cannot change after the first start: leave them out";
-            self.errors.push(error.to_owned());
+        match stored {
+            Some(stored) => {
+                // A file of settings may be older than a rollout, and must not stop the node.
+                if cluster
+                    != (KubernetesSettings {
+                        api_names: cluster.api_names.clone(),
+                        ..stored.clone()
+                    })
+                {
+                    eprintln!(
+                        "quorate: the cluster keeps its settings, which differ from those given here: see `quorate kubernetes set`"
+                    );
+                }
+                let before = Kubernetes {
+                    settings: Some(stored),
+                    ..Kubernetes::default()
+                };
+                self.errors.extend(check_settings(&before, &cluster).err());
+            }
+            None => self.errors.extend(Ranges::of(&cluster).err()),
         }
-        self.errors.extend(Ranges::of(&cluster).err());
         let names = cluster.api_names.iter();
         let wrong = names.filter_map(|name| check_name(name).err());
         self.errors

@@ -222,6 +222,32 @@ pub(crate) struct Settings {
     /// as before, or 6443]
     #[arg(long, env = "QUORATE_API_PORT", value_name = "PORT")]
     pub(crate) api_port: Option<u16>,
+    /// A further argument for a program on this machine, as in kubelet:--max-pods=200. Repeat the
+    /// flag for more. `quorate kubernetes set --arg` is for all machines
+    #[arg(long, env = "QUORATE_ARG", value_name = "PROGRAM:--FLAG=VALUE")]
+    pub(crate) arg: Option<Vec<String>>,
+    /// The labels with which this machine's Node is created, separated by commas [default: as
+    /// before]
+    #[arg(
+        long,
+        env = "QUORATE_NODE_LABELS",
+        value_name = "KEY=VALUE",
+        value_delimiter = ','
+    )]
+    pub(crate) node_labels: Option<Vec<String>>,
+    /// The taints with which this machine's Node is created, separated by commas [default: as
+    /// before]
+    #[arg(
+        long,
+        env = "QUORATE_NODE_TAINTS",
+        value_name = "KEY=VALUE:EFFECT",
+        value_delimiter = ','
+    )]
+    pub(crate) node_taints: Option<Vec<String>>,
+    /// Whether a new Kubernetes encrypts its Secrets. A restore then needs the output of `quorate
+    /// kubernetes secrets-key` [default: true]
+    #[arg(long, env = "QUORATE_ENCRYPT_SECRETS", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    pub(crate) encrypt_secrets: Option<bool>,
     /// The addresses of pods in a new Kubernetes. Each member gets a /24 [default: 10.244.0.0/16]
     #[arg(long, env = "QUORATE_POD_RANGE", value_name = "CIDR")]
     pub(crate) pod_range: Option<String>,
@@ -234,7 +260,8 @@ pub(crate) struct Settings {
     /// How soon a new Kubernetes moves the pods of a failed machine [default: fast]
     #[arg(long, env = "QUORATE_KUBERNETES_TIMERS", value_enum)]
     pub(crate) kubernetes_timers: Option<Timers>,
-    /// Further names and addresses of the API servers of a new Kubernetes, separated by commas
+    /// Further names and addresses of the API servers, separated by commas. Each start adds those
+    /// that the cluster lacks
     #[arg(
         long,
         env = "QUORATE_API_NAMES",
@@ -323,6 +350,10 @@ impl Settings {
             pods: self.pods.or(those.pods),
             node_ip: self.node_ip.or(those.node_ip),
             api_port: self.api_port.or(those.api_port),
+            arg: self.arg.or(those.arg),
+            node_labels: self.node_labels.or(those.node_labels),
+            node_taints: self.node_taints.or(those.node_taints),
+            encrypt_secrets: self.encrypt_secrets.or(those.encrypt_secrets),
             pod_range: self.pod_range.or(those.pod_range),
             service_range: self.service_range.or(those.service_range),
             pod_network: self.pod_network.or(those.pod_network),
