@@ -25,6 +25,7 @@
 //! | `rpc/` | the messages between members |
 //! | `proposer.rs` | writes from any node |
 //! | `read_index.rs` | linearizable reads from any node |
+//! | `failover.rs` | when a write or a read stops waiting for a former leader |
 //! | `local_barrier.rs` | what a read waits for when it asks no other node |
 //! | `rollback/` | what a node does about disks that forget |
 //! | `dropped_batches.rs` | what follows when a start drops the last batch of the log |
@@ -40,6 +41,7 @@
 pub mod apply;
 pub mod convert;
 pub mod dropped_batches;
+mod failover;
 mod instance;
 pub mod integrity;
 mod invariants;

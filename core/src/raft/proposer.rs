@@ -24,6 +24,7 @@ use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::Request;
 
+use super::failover;
 use super::log::full_disk::FullDisk;
 use super::rpc::peers::Peers;
 use super::rpc::response_codec::response_in;
@@ -482,7 +483,14 @@ impl ProposerShared {
         request.set_timeout(deadline - runtime::now());
         let client = self.peers.client(leader);
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES);
-        let mut outcomes: Vec<_> = match client.propose(request).await {
+        let response = tokio::select! {
+            biased;
+            response = client.propose(request) => response,
+            () = failover::lost(&self.raft, &self.peers, leader) => {
+                return vec![Err(ProposeError::Unknown); count];
+            }
+        };
+        let mut outcomes: Vec<_> = match response {
             Ok(response) => {
                 let response = response.into_inner();
                 if !planted!("bug/read.misses-own-write") {

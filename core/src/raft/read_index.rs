@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::Request;
 
+use super::failover;
 use super::rpc::peers::Peers;
 use super::types::{LogId, NodeRaft, term_of};
 use crate::ids::NodeId;
@@ -162,7 +163,11 @@ impl ReadIndexShared {
         loop {
             let response = match self.raft.current_leader().await {
                 Some(leader) if leader == self.peers.identity().node => self.index_here().await,
-                Some(leader) => self.index_from(leader).await,
+                Some(leader) => tokio::select! {
+                    biased;
+                    response = self.index_from(leader) => response,
+                    () = failover::replaced(&self.raft, &self.peers, leader) => continue,
+                },
                 None => Err(ReadError::NoLeader),
             };
             let over = runtime::now() + self.pause >= deadline

@@ -133,6 +133,26 @@ fn failover_on_a_local_network_takes_six_tenths_of_a_second() {
     assert!(times[4] <= millis(600) && times[8] < secs(2), "{times:?}");
 }
 
+#[test]
+fn write_to_a_silent_leader_ends_with_the_election() {
+    let stall = |seed| {
+        in_cluster::<Madsim, _>(Seed::new(seed), distant(0, 1), Keep::Last(60), |cluster| {
+            cluster.advance(secs(1));
+            let leader = cluster.leader().expect("a cluster that was formed has one");
+            let follower = leader % 3 + 1;
+            cluster.put(follower, "key", "old").expect("acknowledged");
+            let _ = cluster.node(leader).pause();
+            let paused = cluster.world().now();
+            assert!(cluster.put(follower, "key", "lost").is_err());
+            cluster.put(follower, "key", "new").expect("acknowledged");
+            cluster.world().now() - paused
+        })
+    };
+    let mut times: Vec<Duration> = (1..=9).map(stall).collect();
+    times.sort();
+    assert!(times[4] <= millis(700), "{times:?}");
+}
+
 /// A voter, a standby and a spare are 600 ms away. Then the near follower dies.
 fn distant_minority_is_slow_and_stretches_nobody_else<E: Engine>() {
     let options = Options::none(4);

@@ -98,7 +98,7 @@ fn read_range(text: &str) -> Option<RangeInclusive<Ipv4Addr>> {
         Ok(range) => range.addresses(),
         Err(_) => first.parse().ok()?..=last.parse().ok()?,
     };
-    let is_unicast = |it: &Ipv4Addr| matches!(it.octets()[0], 1..127 | 128..224);
+    let is_unicast = |it: &Ipv4Addr| matches!(it.octets()[0], 1..=126 | 128..=223);
     (!range.is_empty() && is_unicast(range.start()) && is_unicast(range.end())).then_some(range)
 }
 
