@@ -41,7 +41,7 @@ pub(super) async fn run(
         .env_clear()
         .env("KUBECONFIG", directory.join(ADMIN_CONFIG))
         // No cache can be written here. A cache would wear the disk, and hide new kinds.
-        .env("HOME", "/dev/null");
+        .env("HOME", "/proc/none");
     match tokio::time::timeout(TIMEOUT, output(kubectl, manifest)).await {
         Ok(Ok((true, output))) => Ok(output),
         Ok(Ok((false, said))) => {
