@@ -4,6 +4,7 @@ import json
 import subprocess
 
 import host
+import images
 import machine as network
 import stand_ins
 from cluster import require
@@ -30,7 +31,7 @@ def prepare(typed, work):
     for name in ["ginkgo", "e2e.test"]:
         (work / name).symlink_to(upstream.program(name))
     if typed.images == "real":
-        stand_ins.pull(upstream, programs / "images")
+        images.pull(stand_ins.names(upstream), programs / "images")
     else:
         stand_ins.write(upstream, typed.programs, programs / "images")
     wanted = {"focus": typed.focus, "count": upstream.test_count()}

@@ -72,6 +72,13 @@ def image(name, files, command):
     return bundle({name: (files, {"Cmd": command})})
 
 
+def pull(names, folder):
+    """Writes images of a registry into `folder`."""
+    for number, name in enumerate(names):
+        ends = [f"docker://{name}", f"docker-archive:{folder}/{number}.tar:{name}"]
+        subprocess.run(["skopeo", "copy", "--retry-times=3", *ends], check=True)
+
+
 def write(programs):
     """Puts `pause.tar` and an empty folder of images beside the programs."""
     files = with_libraries(programs / "busybox") | {f"bin/{name}": "busybox" for name in APPLETS}

@@ -9,7 +9,8 @@ import re
 FIGURES = [
     ("first pod", "first command until a pod runs", "s", 25),
     ("highly available", "`join` of the third machine until `high-availability: yes`", "s", 30),
-    ("stall", "a machine dies: writes through the API stall", "s", 1.5),
+    ("stall", "a machine dies: writes through the API stall", "s", 1),
+    ("page", "a machine dies: all requests through the Ingress succeed again", "s", None),
     ("pod moves", "its pod runs elsewhere", "s", 55),
     ("not ready", "living Nodes that turn NotReady", "", 0),
     ("updates", "acknowledged updates", "", None),

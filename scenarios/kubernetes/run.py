@@ -21,6 +21,7 @@ import tempfile
 import time
 import traceback
 
+import addons
 import api
 import conformance
 import host
@@ -52,13 +53,14 @@ def arguments():
     add("--life-cycle", action="store_true", help="try an operator's commands instead of faults")
     add("--pods", choices=["yes", "no"], default="yes",
         help="with no, only three control planes run [default: %(default)s]")
+    add("--addons", action="store_true", help="try the add-ons instead of faults")
     add("--conformance", action="store_true", help="run upstream's tests instead of faults")
     add("--focus", action="append", default=[], metavar="REGEX",
         help="run only the conformance tests whose names match; may be repeated")
     add("--images", choices=["stand-ins", "real"], default="stand-ins",
-        help="the images of the conformance tests [default: %(default)s]")
+        help="the images of --addons and --conformance [default: %(default)s]")
     add("--cache", type=path, metavar="DIR",
-        help="where the conformance tests are built [default: conformance in --build]")
+        help="where the programs of those images are built [default: below --build]")
     add("--inside", type=path, help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -76,6 +78,7 @@ def perform(typed):
     report = Report(typed.report)
     kind = WithoutPods if typed.pods == "no" else LifeCycle if typed.life_cycle else Scenario
     kind = conformance.Conformance if typed.conformance else kind
+    kind = addons.Addons if typed.addons else kind
     scenario = kind(typed.inside, typed.build, report)
     for step in scenario.steps():
         report.note(step.__doc__)
@@ -123,17 +126,16 @@ def clean_up(work, before):
 
 def main(typed):
     has_pods = typed.pods == "yes"
-    if typed.life_cycle and not has_pods:
-        refuse(["--life-cycle needs pods"])
+    if typed.life_cycle + typed.addons + typed.conformance + (not has_pods) > 1:
+        refuse(["choose one of --life-cycle, --addons, --conformance and --pods no"])
+    with_images = conformance if typed.conformance else addons if typed.addons else None
     if not has_pods:
         host.need_no_pods()
     if typed.life_cycle:
         host.PROGRAMS["etcdctl"] = "etcd-client"
-    if typed.conformance:
-        if typed.life_cycle or not has_pods:
-            refuse(["--conformance needs pods, and excludes --life-cycle"])
+    if with_images:
         host.BUILT[:] = ["quorate"]
-        host.BUILD_TOOLS |= conformance.needs(typed)
+        host.BUILD_TOOLS |= with_images.needs(typed)
     obstacles = host.obstacles(typed.programs, typed.build)
     if typed.report.exists():
         obstacles.append(f"{typed.report} exists: name a new folder")
@@ -148,8 +150,8 @@ def main(typed):
         host.gather(typed.programs, typed.build, work / "programs")
         if has_pods:
             images.write(work / "programs")
-        if typed.conformance:
-            conformance.prepare(typed, work)
+        if with_images:
+            with_images.prepare(typed, work)
             about["images"] = typed.images
         for name in ["quorate", *(["kubelet", "containerd"] if has_pods else ["kube-apiserver"])]:
             version = [work / "programs" / name, "--version"]

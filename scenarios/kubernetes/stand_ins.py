@@ -31,13 +31,6 @@ def names(upstream):
     return {name: kind for name, kind in short.items() if kind in USED}
 
 
-def pull(upstream, folder):
-    """Writes upstream's images into `folder`."""
-    for number, name in enumerate(names(upstream)):
-        ends = [f"docker://{name}", f"docker-archive:{folder}/{number}.tar:{name}"]
-        subprocess.run(["skopeo", "copy", "--retry-times=3", *ends], check=True)
-
-
 def web_server(root):
     """A layer and its settings. Process 1 ignores SIGTERM unless it has a handler."""
     serve = f"trap 'exit 0' TERM; httpd -f -h /{root} & wait"

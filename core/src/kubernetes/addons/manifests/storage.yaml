@@ -32,7 +32,7 @@ kind: Role
 metadata: {name: provisioner, namespace: quorate-storage}
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch, create, delete]}
-  - {apiGroups: [""], resources: [configmaps, pods/log], verbs: [get]}
+  - {apiGroups: [""], resources: [configmaps, pods/log], verbs: [get, list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -97,7 +97,6 @@ spec:
           volumeMounts: [{name: settings, mountPath: /settings}]
           readinessProbe:
             httpGet: {path: /ready, port: 8080}
-            periodSeconds: 3
             timeoutSeconds: 10
           resources: {requests: {cpu: 20m, memory: 32Mi}}
           securityContext:
