@@ -158,6 +158,7 @@ pub const PATHS: &[(&str, Callers)] = &[
     ("/quorate.join.v1.Membership/Probe", Nodes(Member)),
     ("/quorate.join.v1.Membership/Progress", Nodes(Trusted)),
     ("/quorate.join.v1.Membership/ShareSecrets", Nodes(Trusted)),
+    ("/quorate.join.v1.Membership/ClaimAddress", Nodes(Trusted)),
     ("/quorate.join.v1.Membership/Enroll", Nodes(Member)),
     ("/quorate.join.v1.Membership/Certify", Nodes(Member)),
     ("/quorate.join.v1.Membership/Programs", Nodes(Member)),

@@ -80,6 +80,7 @@ pub const EVENTS: &[(&str, Source, Frequency, &str)] = &[
     ("kubernetes-keys-rotated", Report, Step, "An operator has replaced the keys of Kubernetes"),
     ("kubernetes-network-lost", Report, Routine, "A machine has lost its routes"),
     ("kubernetes-node-lost", Report, Routine, "The Node of a member was deleted"),
+    ("kubernetes-rules-lost", Report, Routine, "A machine has lost the rules for Services"),
     ("lease-checkpointed", Report, Routine, "The time left of a lease was applied"),
     ("lease-granted", Report, Routine, "The grant of a lease was applied"),
     ("lease-revoked", Report, Routine, "The end of a lease was applied"),

@@ -151,6 +151,10 @@ pub struct KubernetesStatusReply {
     pub api_servers_ready: u32,
     #[prost(bool, tag = "5")]
     pub keys_exposed: bool,
+    #[prost(bool, tag = "30")]
+    pub highly_available: bool,
+    #[prost(uint32, tag = "31")]
+    pub blocked_paths: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {}

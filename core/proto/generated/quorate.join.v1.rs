@@ -256,8 +256,44 @@ pub struct KubernetesSecrets {
     pub secrets_key: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressClaim {
+    #[prost(bool, tag = "1")]
+    pub holds: bool,
+    #[prost(bool, tag = "2")]
+    pub releases: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressGrant {
+    #[prost(bool, tag = "1")]
+    pub granted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NetworkReport {
+    #[prost(message, repeated, tag = "1")]
+    pub paths: ::prost::alloc::vec::Vec<PathReport>,
+    #[prost(bool, tag = "2")]
+    pub can_hold_address: bool,
+    #[prost(bool, tag = "3")]
+    pub holds_address: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PathReport {
+    #[prost(bool, tag = "1")]
+    pub from_pod: bool,
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+    #[prost(enumeration = "PathTarget", tag = "3")]
+    pub target: i32,
+    #[prost(uint32, tag = "4")]
+    pub successes: u32,
+    #[prost(uint32, tag = "5")]
+    pub failures: u32,
+    #[prost(bool, tag = "6")]
+    pub refused: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProgramsRequest {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProgramsReply {
     #[prost(string, tag = "1")]
     pub version: ::prost::alloc::string::String,
@@ -267,6 +303,10 @@ pub struct ProgramsReply {
     pub node_ready: bool,
     #[prost(string, repeated, tag = "4")]
     pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "30")]
+    pub network: ::core::option::Option<NetworkReport>,
+    #[prost(bool, tag = "31")]
+    pub lacks_leader: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -349,6 +389,44 @@ impl Refusal {
             "REFUSAL_NAME_TAKEN" => Some(Self::NameTaken),
             "REFUSAL_NODE_REMOVED" => Some(Self::NodeRemoved),
             "REFUSAL_FEATURE_LEVEL" => Some(Self::FeatureLevel),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PathTarget {
+    ApiServer = 0,
+    Kubelet = 1,
+    Pod = 2,
+    Dns = 3,
+    Service = 4,
+    ApiAddress = 5,
+}
+impl PathTarget {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::ApiServer => "PATH_TARGET_API_SERVER",
+            Self::Kubelet => "PATH_TARGET_KUBELET",
+            Self::Pod => "PATH_TARGET_POD",
+            Self::Dns => "PATH_TARGET_DNS",
+            Self::Service => "PATH_TARGET_SERVICE",
+            Self::ApiAddress => "PATH_TARGET_API_ADDRESS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PATH_TARGET_API_SERVER" => Some(Self::ApiServer),
+            "PATH_TARGET_KUBELET" => Some(Self::Kubelet),
+            "PATH_TARGET_POD" => Some(Self::Pod),
+            "PATH_TARGET_DNS" => Some(Self::Dns),
+            "PATH_TARGET_SERVICE" => Some(Self::Service),
+            "PATH_TARGET_API_ADDRESS" => Some(Self::ApiAddress),
             _ => None,
         }
     }
@@ -898,6 +976,27 @@ pub mod membership_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.join.v1.Membership", "Programs"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn claim_address(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddressClaim>,
+        ) -> std::result::Result<tonic::Response<super::AddressGrant>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.join.v1.Membership/ClaimAddress",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.join.v1.Membership", "ClaimAddress"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn sql(

@@ -13,6 +13,7 @@ use super::credential::Credential;
 use super::error::Error::{self, NeedsOperator};
 use super::host::{Host, Request};
 use super::local::Local;
+use super::network::NetworkState;
 use super::progress::Running;
 use super::purpose::Purpose;
 use super::secrets::Secrets;
@@ -25,7 +26,7 @@ use crate::state::kubernetes::Ranges;
 use crate::tls::secrets_key::SecretsKey;
 
 /// The timeout of a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How often files that have disappeared are written again.
 pub(super) const RESTORE_INTERVAL: Duration = Duration::from_secs(15);
@@ -101,7 +102,9 @@ pub(super) struct Findings {
     /// An API server that has started before this epoch has its turn to restart.
     pub(super) due_epoch: u64,
     pub(super) servers: Servers,
+    pub(super) network: NetworkState,
     pub(super) own_node: OwnNode,
+    pub(super) has_pause_image: bool,
     /// Why the last round of `provision` has failed.
     pub(super) setup_error: Option<Error>,
     /// A line for each part that is not well.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::arguments::ENCRYPTION;
 use super::context::api_server;
 use super::decide::Fact;
-use super::host::{API_NAME, Program, Request};
+use super::host::{API_ADDRESS_PORT, API_NAME, Program, Request};
 use super::plan::{ADMIN_CONFIG, Draft, REMOTE_CONFIG};
 use super::progress::api_epoch;
 use super::purpose::{ADMINS, DNS, FRONT_PROXY, KUBELET_CALLER, Purpose, member_group};
@@ -36,7 +36,16 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
     });
     let mut servers: Vec<_> = servers.collect();
     servers.sort_by_key(|(name, _)| (*name != me.row.name, *name));
-    let remote = draft.kubeconfig(Purpose::Admin, &servers)?;
+    let mut user = Purpose::Admin;
+    if let Some(address) = me.ranges.api_address {
+        // No member's name has a colon.
+        servers.insert(
+            0,
+            ("quorate:api", SocketAddrV4::new(address, API_ADDRESS_PORT)),
+        );
+        user = Purpose::Operator;
+    }
+    let remote = draft.kubeconfig(user, &servers)?;
     draft.reloaded_file(REMOTE_CONFIG, remote);
     Some(())
 }
@@ -97,6 +106,10 @@ fn add_api_server(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         format!("--proxy-client-cert-file={proxy}"),
         format!("--proxy-client-key-file={proxy}"),
     ];
+    if draft.local.pods.is_none() {
+        // Without kube-proxy, calls to webhooks and aggregated APIs must go straight to the pods.
+        arguments.push("--enable-aggregator-routing".to_owned());
+    }
     if own.ip().is_loopback() {
         // The Service `kubernetes` cannot have a loopback address.
         arguments.push("--endpoint-reconciler-type=none".to_owned());

@@ -17,6 +17,11 @@ pub(super) const STABLE: Duration = Duration::from_secs(60);
 const LONGEST_START: Duration = Duration::from_secs(180);
 /// How long its probes may fail afterwards.
 const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+/// How long they may fail while it uses CPU time. A restart would only add load to a slow machine,
+/// but a program in an endless loop needs one.
+const LONGEST_SLOWNESS: Duration = Duration::from_secs(600);
+/// `status` names a program after this many failed probes in a row.
+const NOTABLE_FAILURES: u32 = 3;
 const LONGEST_BACKOFF: Duration = Duration::from_secs(30);
 
 /// A condition for the start of a program.
@@ -50,12 +55,36 @@ pub(super) struct Run {
     pub(super) started: Instant,
     /// The program's last successful probe.
     pub(super) alive: Option<Instant>,
+    pub(super) activity: Activity,
+    /// Whether the kernel has lost its rules. kube-proxy writes them all only at its start.
+    pub(super) has_lost_rules: bool,
     /// When it was sent SIGTERM.
     pub(super) terminated: Option<Instant>,
     /// [`Launch::epoch`] at its start.
     pub(super) epoch: u64,
     /// Whether the other members are ready for its restart.
     pub(super) has_turn: bool,
+}
+
+/// What a program does while its probes fail.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Activity {
+    /// Failed probes in a row.
+    failures: u32,
+    cpu_time: u64,
+    /// When it had last used CPU time between two failed probes.
+    worked: Option<Instant>,
+}
+
+impl Activity {
+    /// Takes the outcome of a probe, and the program's CPU time after it.
+    pub(super) fn note(&mut self, succeeded: bool, cpu_time: u64, now: Instant) {
+        self.failures = if succeeded { 0 } else { self.failures + 1 };
+        if self.failures > 1 && cpu_time > self.cpu_time {
+            self.worked = Some(now);
+        }
+        self.cpu_time = cpu_time;
+    }
 }
 
 /// What is known of one program.
@@ -107,7 +136,15 @@ pub(super) fn decide(
             "a member was removed, or Secrets have a key",
         ));
     }
+    if run.has_lost_rules {
+        return Some(Action::Terminate("the kernel has lost its rules"));
+    }
+    let works = run
+        .activity
+        .worked
+        .is_some_and(|at| now - at < LONGEST_SILENCE);
     let is_silent = match run.alive {
+        alive if works => now - alive.unwrap_or(run.started) >= LONGEST_SLOWNESS,
         Some(alive) => now - alive >= LONGEST_SILENCE,
         None => now - run.started >= LONGEST_START,
     };
@@ -130,6 +167,9 @@ pub(super) fn problem(launch: &Launch, seen: &Seen, facts: &BTreeSet<Fact>) -> O
         }
         (Some(run), ..) if run.epoch < launch.epoch => {
             Some("restarts soon, to end the watches of a removed member or to use the key of the Secrets".to_owned())
+        }
+        (Some(run), ..) if run.alive.is_some() && run.activity.failures >= NOTABLE_FAILURES => {
+            Some("is slow or hangs: its probes fail".to_owned())
         }
         (Some(run), ..) if run.alive.is_some() || launch.liveness.is_none() => None,
         _ => Some("starts".to_owned()),
@@ -191,6 +231,8 @@ mod tests {
             fingerprint: [1; 32],
             started: at(0),
             alive: None,
+            activity: Activity::default(),
+            has_lost_rules: false,
             terminated: None,
             epoch: 0,
             has_turn: false,
@@ -199,6 +241,15 @@ mod tests {
         run.alive = Some(at(10));
         assert_eq!(step(run, 39), None);
         assert!(matches!(step(run, 40), Some(Action::Terminate(_))));
+        let stopped_at = |works_until: u64| {
+            let mut run = run;
+            (11..).find(|&second| {
+                run.activity
+                    .note(false, works_until.min(second), at(second));
+                step(run, second).is_some()
+            })
+        };
+        assert_eq!([0, 100, 9000].map(stopped_at), [40, 130, 610].map(Some));
         run.has_turn = true;
         assert!(matches!(step(run, 30), Some(Action::Terminate(_))));
         run.epoch = 1;

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::PathBuf;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
@@ -15,6 +17,13 @@ use crate::state::Cidr;
 
 /// The name by which clients verify an API server. No worker can get a certificate for a name.
 pub const API_NAME: &str = "kubernetes.default.svc";
+
+/// The port at which the probe pod of each machine listens.
+pub const PROBE_PORT: u16 = 10251;
+/// The port of the API address, whatever port the API servers have.
+pub const API_ADDRESS_PORT: u16 = 6443;
+/// The kernel removes the API address this long after its last renewal.
+pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(3);
 
 /// A supervised program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +87,8 @@ pub trait Process: Send + Sync {
     fn detach(&mut self) {}
     /// How the program has ended, with its last line of log. `None` while it runs.
     fn ended(&mut self) -> Option<String>;
+    /// The CPU time that the program has used, in any unit. 0 if it is unknown.
+    fn cpu_time(&self) -> u64;
 }
 
 /// An HTTP request to a program.
@@ -117,6 +128,10 @@ impl Request {
 pub struct Network {
     /// The addresses of all pods. Their packets to other addresses are masqueraded.
     pub pod_range: Cidr,
+    /// The addresses of Services. A machine without a default route needs a route for them.
+    pub service_range: Cidr,
+    /// The address of this machine.
+    pub address: Ipv4Addr,
     /// The subnet of this machine. `None` if the operator's plugin routes and masquerades.
     pub own: Option<Cidr>,
     /// The subnet and the address of each other machine.
@@ -126,14 +141,55 @@ pub struct Network {
 /// A change of the machine. Each one may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineChange {
-    /// Sets forwarding, the DNS address, the masquerading rule, and exactly these routes.
+    /// Sets forwarding, the DNS address, the rules, the probe pod, and exactly these routes.
     SetNetwork(Network),
+    /// Sets exactly these routes on a machine without pods. Does nothing without root.
+    SetRoutes(Vec<(Cidr, Ipv4Addr)>),
+    /// Adds the lost rules for the `hostPort`s of running pods, with the CNI plugins of a folder.
+    RestoreHostPorts(PathBuf),
+    /// Checks that the machine can hold the API address, and directs it to this API server.
+    PrepareAddress(Ipv4Addr, SocketAddrV4),
+    /// Holds the API address for [`ADDRESS_LIFETIME`].
+    HoldAddress(Ipv4Addr),
+    /// Sends a gratuitous ARP request for the API address.
+    AnnounceAddress(Ipv4Addr),
+    /// Removes the API address.
+    ReleaseAddress(Ipv4Addr),
+    /// Removes the rules that direct the API address.
+    RemoveAddressRules,
     /// Checks that containerd responds, and imports the pause image if the machine has it.
     PrepareRuntime,
+    /// Checks that containerd has the pause image.
+    FindImage {
+        /// The name of the image.
+        name: String,
+        /// Whether to pull it if it is missing.
+        pulls: bool,
+    },
     /// Kills all containers.
     RemovePods,
     /// Removes routes, bridge, rules and the DNS address.
     RemoveNetwork,
+}
+
+/// Where a probe starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// The machine's own network namespace.
+    Machine,
+    /// The probe pod: a network namespace on the pods' bridge, at the last address of the subnet.
+    Pod,
+}
+
+/// A measurement that changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// Opens a TCP connection.
+    Connect(Origin, SocketAddrV4),
+    /// Asks a DNS server for the address of the Service `kubernetes`.
+    Resolve(Origin, SocketAddrV4),
+    /// Looks for kube-proxy's rules. The error is `NotFound` if the kernel lacks them.
+    ServiceRules,
 }
 
 /// A machine that runs programs.
@@ -162,6 +218,9 @@ pub trait Host: Send + Sync {
     fn images(&self) -> Result<(), Error> {
         Ok(())
     }
+
+    /// Whether a probe succeeds. The caller sets the timeout.
+    fn probe(&self, probe: Probe) -> BoxFuture<'_, io::Result<()>>;
 
     /// Changes the machine within a bounded time.
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>>;

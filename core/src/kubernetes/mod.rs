@@ -26,14 +26,21 @@
 //! | `decide.rs` | when to start and stop a program, as a pure function |
 //! | `supervisor.rs` | a task that carries out the plan |
 //! | `balancer.rs` | passes connections on to an API server that is ready |
+//! | `network.rs` | a task that sets routes and rules, and restores lost ones |
+//! | `paths.rs` | a task that probes the network paths from this member |
+//! | `connectivity.rs` | which paths of the cluster are blocked, and what opens them |
+//! | `api_address.rs` | the address that follows a ready control plane |
+//! | `pause_image.rs` | a task that checks that a pod could start |
 //! | `nodes.rs` | watches, drains and deletes Node objects |
 //! | `addons` | manifests that the leader keeps applied |
 //! | `service.rs` | the calls of members and of the operator |
 //! | `status.rs` | the lines of `quorate status` |
 
 pub mod addons;
+mod api_address;
 mod arguments;
 mod balancer;
+mod connectivity;
 mod context;
 mod control_plane;
 mod credential;
@@ -43,7 +50,10 @@ mod encryption;
 mod error;
 pub mod host;
 mod local;
+mod network;
 mod nodes;
+mod paths;
+mod pause_image;
 mod plan;
 mod pods;
 mod progress;
@@ -70,6 +80,7 @@ pub use host::Host;
 pub use local::{Local, Options, Pods};
 pub use plan::{ADMIN_CONFIG, REMOTE_CONFIG};
 pub use pods::{DNS_ADDRESS, HEALTH_PORT, KUBELET_PORT, RUNTIME_SOCKET};
+pub use status::Reporter;
 pub use supervisor::Ending;
 
 use crate::node::NodeHandle;
@@ -120,6 +131,10 @@ impl Kubernetes {
             runtime::spawn(signer::run(shared())),
             runtime::spawn(provision::run(shared())),
             runtime::spawn(balancer::probe(shared())),
+            runtime::spawn(network::run(shared())),
+            runtime::spawn(paths::run(shared())),
+            runtime::spawn(pause_image::run(shared())),
+            runtime::spawn(api_address::run(shared())),
             runtime::spawn(nodes::run(shared())),
         ];
         let serve = |listener| runtime::spawn(balancer::serve(shared(), listener));
@@ -160,6 +175,12 @@ impl Kubernetes {
         Box::pin(async { self.service.change_addon(request).await.map(drop) })
     }
 
+    /// A handle that gathers the state of the cluster, and does not keep the node alive.
+    #[must_use]
+    pub fn reporter(&self) -> Reporter {
+        Reporter(Arc::downgrade(&self.context))
+    }
+
     /// Replaces the keys of the cluster, as `quorate rotate-kubernetes-keys` does.
     ///
     /// # Errors
@@ -193,6 +214,7 @@ impl Kubernetes {
             for task in &self.tasks {
                 task.abort();
             }
+            api_address::release(&self.context).await;
             // A supervisor that has panicked has dropped its processes, which kills them.
             let _ = self.end.send(ending);
             let _ = self.supervisor.await;

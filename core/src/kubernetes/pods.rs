@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::decide::Fact;
 use super::host::{Network, Program, Request};
 use super::local::{Options, Pods};
+use super::network::routes;
 use super::nodes::MEMBER_LABEL;
 use super::plan::Draft;
 use super::purpose::Purpose;
@@ -44,26 +45,21 @@ pub(super) fn add(draft: &mut Draft<'_>, machine: &Pods) -> Option<()> {
 fn add_network(draft: &mut Draft<'_>) {
     let me = draft.me;
     let (pod_range, is_ours) = (me.ranges.pods, !me.settings.foreign_network);
-    let others = me.seats.iter().filter(|seat| seat.node != me.seat.node);
-    let routes = others.filter_map(|seat| {
-        let address = Ipv4Addr::from(seat.address);
-        let is_routed = is_ours && seat.kubelet_minor != 0 && !address.is_loopback();
-        Some((
-            pod_range.subnet(seat.subnet).filter(|_| is_routed)?,
-            address,
-        ))
-    });
     let own = pod_range.subnet(me.seat.subnet).filter(|_| is_ours);
     draft.plan.network = Some(Network {
         pod_range,
+        service_range: me.ranges.services,
+        address: me.seat.address.into(),
         own,
-        routes: routes.collect(),
+        routes: routes(&me),
     });
     if let Some(own) = own {
         // The leases are in `/run`, because no pod survives a reboot.
         let ipam = json!({
             "type": "host-local",
             "subnet": own.to_string(),
+            // The probe pod has the last address.
+            "rangeEnd": Ipv4Addr::from(own.last().to_bits() - 1).to_string(),
             "dataDir": "/run/quorate-cni",
         });
         let list = json!({"cniVersion": "1.0.0", "name": "pods", "plugins": [

@@ -1,7 +1,8 @@
 //! Who gets which certificate. The whole subject follows from the member view.
 //!
-//! Each client is in the group `member:ID`, by which the API servers refuse a removed member. No
-//! client is in `system:masters`, because that group passes every authorizer.
+//! Each client is in the group `member:ID`, by which the API servers refuse a removed member. The
+//! exception is [`Purpose::Operator`]. No client is in `system:masters`, because that group passes
+//! every authorizer.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -34,6 +35,8 @@ pub(super) enum Purpose {
     ControllerManager,
     Scheduler,
     Admin,
+    /// The user at the API address. It outlives its member, and ends with the keys of the cluster.
+    Operator,
     Kubelet,
     KubeletServer,
     Proxy,
@@ -41,13 +44,14 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::ApiServer,
         Self::KubeletCaller,
         Self::FrontProxy,
         Self::ControllerManager,
         Self::Scheduler,
         Self::Admin,
+        Self::Operator,
         Self::Kubelet,
         Self::KubeletServer,
         Self::Proxy,
@@ -63,6 +67,7 @@ impl Purpose {
             Self::ControllerManager => "controller-manager",
             Self::Scheduler => "scheduler",
             Self::Admin => "admin",
+            Self::Operator => "operator",
             Self::Kubelet => "kubelet",
             Self::KubeletServer => "kubelet-server",
             Self::Proxy => "proxy",
@@ -122,6 +127,7 @@ impl Purpose {
                 let mut hosts = BTreeSet::from(names.map(str::to_owned));
                 hosts.extend([address, member.ranges.services.first().to_string()]);
                 hosts.extend(member.settings.api_names.iter().cloned());
+                hosts.extend(member.ranges.api_address.map(|it| it.to_string()));
                 server("kube-apiserver", hosts)
             }
             // The operator's clients may verify an API server by one of these addresses.
@@ -136,6 +142,10 @@ impl Purpose {
             Self::ControllerManager => client("system:kube-controller-manager", None),
             Self::Scheduler => client("system:kube-scheduler", None),
             Self::Admin => client(&format!("admin:{}", member.row.name), Some(ADMINS)),
+            Self::Operator => member.ranges.api_address.map(|_| Subject {
+                groups: vec![ADMINS.to_owned()],
+                ..client(&format!("admin:{}", member.row.name), None)
+            })?,
             Self::Kubelet => client(&node, Some("system:nodes")),
             Self::Proxy => client("system:kube-proxy", None),
             Self::Dns => client("system:kube-proxy", Some(DNS)),

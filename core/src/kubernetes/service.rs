@@ -11,7 +11,7 @@ use tonic::Status;
 use super::context::{Context, OwnNode, Seated};
 use super::purpose::Purpose;
 use super::secrets::Secrets;
-use super::{addons, encryption, nodes, progress, provision, rollout, status};
+use super::{addons, api_address, encryption, nodes, progress, provision, rollout, status};
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::{
@@ -61,6 +61,11 @@ impl Service for KubernetesService {
                 "/quorate.join.v1.Membership/ShareSecrets" => {
                     let from = sender(peer)?;
                     call.unary(|it| self.share_secrets(from, it)).await
+                }
+                "/quorate.join.v1.Membership/ClaimAddress" => {
+                    let from = sender(peer)?;
+                    call.unary(|it| api_address::grant(&self.context, from, it))
+                        .await
                 }
                 "/quorate.join.v1.Membership/Programs" => {
                     let from = sender(peer)?;

@@ -2,12 +2,14 @@
 //! this needs neither a leader nor an API server.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use serde_json::json;
 
 use super::addons::health::{Survey, survey};
+use super::connectivity::Connectivity;
 use super::context::{Context, OwnNode};
 use super::error::Error;
 use crate::ids::NodeId;
@@ -22,14 +24,29 @@ const LARGEST_REPLY: usize = 64 << 10;
 const MOST_PROBLEMS: usize = 12;
 const LONGEST_LINE: usize = 500;
 
+/// Gathers the state of the cluster at one node.
+#[derive(Clone)]
+pub struct Reporter(pub(super) Weak<Context>);
+
+impl Reporter {
+    /// What `quorate status` shows. `None` after the node has ended.
+    #[must_use]
+    pub fn gather(self) -> runtime::BoxFuture<'static, Option<KubernetesStatusReply>> {
+        Box::pin(async move { Some(gather(&*self.0.upgrade()?).await) })
+    }
+}
+
 /// The state of this node's programs.
 pub(super) fn own(context: &Context) -> ProgramsReply {
+    let lacks_leader = context.node.leader().is_none();
     let findings = context.findings();
     let problems = findings.problems.iter();
     ProgramsReply {
         version: context.local.version.clone(),
+        network: Some(findings.network.report()),
+        lacks_leader,
         api_ready: findings.servers.is_own_ready(),
-        node_ready: findings.own_node == OwnNode::Ready,
+        node_ready: findings.own_node == OwnNode::Ready && findings.has_pause_image,
         troubles: problems.map(|(part, it)| format!("{part}: {it}")).collect(),
     }
 }
@@ -51,7 +68,8 @@ pub(super) async fn gather(context: &Context) -> KubernetesStatusReply {
     )
 }
 
-async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, Error> {
+/// The state of a member's programs.
+pub(super) async fn ask(context: &Context, node: NodeId) -> Result<ProgramsReply, Error> {
     if node == context.me() {
         return Ok(own(context));
     }
@@ -107,11 +125,16 @@ pub(super) fn summarize(
         }
     }
     problems.extend(super::rollout::line(view));
+    let network = Connectivity::of(view, me, replies);
+    problems.extend(network.problems());
+    let blocked_paths = network.blocked_paths();
+    let highly_available = servers_ready >= 2 && network.is_highly_available();
     let keys_exposed = kubernetes.keys.is_some_and(|keys| keys.exposed);
     let versions = Vec::from_iter(versions);
     let mut lines = vec![format!(
-        "kubernetes: {}, {servers_ready} of {servers} API servers ready, {nodes_ready} of {nodes} nodes ready",
-        versions.join(" and ")
+        "kubernetes: {}, {servers_ready} of {servers} API servers ready, {nodes_ready} of {nodes} nodes ready{}",
+        versions.join(" and "),
+        network.summary()
     )];
     lines.extend(survey.headline().map(|it| printable(&it, 4 * LONGEST_LINE)));
     problems.extend(
@@ -122,6 +145,7 @@ pub(super) fn summarize(
     );
     lines.extend(problems.iter().cloned());
     lines.extend(super::encryption::line(view).map(str::to_owned));
+    lines.extend(network.advice());
     if keys_exposed {
         let advice = "a removed member knows the keys of Kubernetes: if its disk is not safe, run `quorate rotate-ca --now` and then `quorate rotate-kubernetes-keys`";
         lines.push(advice.to_owned());
@@ -132,13 +156,18 @@ pub(super) fn summarize(
         "api_servers_ready": servers_ready,
         "nodes": nodes,
         "nodes_ready": nodes_ready,
+        "highly_available": highly_available,
+        "blocked_paths": blocked_paths,
+        "api_address_holders": network.holders(),
         "troubles": problems, "addons": survey.addons,
         "keys_exposed": keys_exposed,
     });
     KubernetesStatusReply {
         text: lines.join("\n  "),
         json: json.to_string(),
-        ready: is_own_ready && servers_ready > 0,
+        ready: is_own_ready && servers_ready > 0 && network.is_ready(),
+        highly_available,
+        blocked_paths,
         api_servers_ready: servers_ready,
         keys_exposed,
     }

@@ -19,10 +19,10 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::context::{Context, Held, OwnNode, RESTORE_INTERVAL, Seated};
-use super::decide::{Action, Fact, GRACE, Run, STABLE, Seen, decide, problem};
+use super::decide::{Action, Activity, Fact, GRACE, Run, STABLE, Seen, decide, problem};
 use super::encryption;
 use super::error::Error;
-use super::host::{MachineChange, Network, Process, Program};
+use super::host::{MachineChange, Process, Program};
 use super::plan::{FOLDERS, Plan};
 use super::progress::Running;
 use super::provision::has_seat;
@@ -32,8 +32,6 @@ use crate::tls::secrets_key;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// The network is set again this often, because a link that goes down loses its routes.
-const NETWORK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Why the supervisor ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +53,6 @@ pub(super) struct Supervisor {
     probed: Instant,
     /// When all files of the plan were last seen.
     restored: Instant,
-    /// The last attempt to set the network.
-    network: Option<(Instant, Network)>,
     /// Whether the present containerd has responded and has the pause image.
     has_runtime: bool,
 }
@@ -71,7 +67,6 @@ impl Supervisor {
             processes: BTreeMap::new(),
             probed: runtime::now(),
             restored: runtime::now(),
-            network: None,
             has_runtime: false,
         }
     }
@@ -87,6 +82,7 @@ impl Supervisor {
             self.context.report("files", &planned);
             self.collect_ends();
             self.probe().await;
+            self.note_lost_rules();
             self.change_machine().await;
             if self.has_runtime {
                 self.context
@@ -131,6 +127,7 @@ impl Supervisor {
             for folder in FOLDERS {
                 context.prune(folder, |name| plan.files.contains_key(name))?;
             }
+            context.findings().network.wanted.clone_from(&plan.network);
             self.plan = Arc::new(plan);
         }
         self.planned = Some((view, held));
@@ -180,7 +177,6 @@ impl Supervisor {
         for (program, launch) in &plan.launches {
             if let Some(request) = &launch.liveness
                 && self.processes.contains_key(program)
-                && !(lacks_node && *program == Program::Kubelet)
             {
                 programs.push(*program);
                 probes.push(context.probe(request.clone()));
@@ -189,27 +185,34 @@ impl Supervisor {
         let results = join_all(probes).await;
         self.probed = runtime::now();
         for (program, is_alive) in programs.into_iter().zip(results) {
-            if is_alive && let Some(run) = &mut self.seen.entry(program).or_default().run {
+            let Some(run) = &mut self.seen.entry(program).or_default().run else {
+                continue;
+            };
+            let cpu_time = self.processes[&program].cpu_time();
+            run.activity.note(is_alive, cpu_time, self.probed);
+            if is_alive && !(lacks_node && program == Program::Kubelet) {
                 run.alive = Some(self.probed);
             }
         }
     }
 
-    async fn change_machine(&mut self) {
-        let (context, now) = (Arc::clone(&self.context), runtime::now());
-        let is_set = |wanted: &Network| {
-            let last = self.network.as_ref();
-            last.is_some_and(|(at, set)| set == wanted && now - *at < NETWORK_INTERVAL)
-        };
-        let wanted = self.plan.network.clone().filter(|wanted| !is_set(wanted));
-        if let Some(wanted) = wanted {
-            let outcome = context
-                .host
-                .perform(MachineChange::SetNetwork(wanted.clone()))
-                .await;
-            context.report("network", &outcome);
-            self.network = Some((now, wanted));
+    /// In a mode that the operator has chosen, kube-proxy has no table in nftables.
+    fn note_lost_rules(&mut self) {
+        let lost = self.context.findings().network.rules_lost.take();
+        if let Some(lost) = lost
+            && let Some(launch) = self.plan.launches.get(&Program::Proxy)
+            && let Some(mode) = launch
+                .arguments
+                .iter()
+                .rfind(|it| it.starts_with("--proxy-mode"))
+            && let Some(run) = &mut self.seen.entry(Program::Proxy).or_default().run
+        {
+            run.has_lost_rules |= mode.ends_with("=nftables") && run.started < lost;
         }
+    }
+
+    async fn change_machine(&mut self) {
+        let context = Arc::clone(&self.context);
         if !self.has_runtime && self.processes.contains_key(&Program::Containerd) {
             let outcome = context.host.perform(MachineChange::PrepareRuntime).await;
             self.has_runtime = outcome.is_ok();
@@ -227,7 +230,7 @@ impl Supervisor {
             (Fact::AnyApi, findings.servers.ready().is_some()),
             (Fact::Runtime, self.has_runtime),
             // One route that fails must not keep DNS from starting.
-            (Fact::Network, self.network.is_some()),
+            (Fact::Network, findings.network.was_set),
             (Fact::Registered, is_registered),
         ];
         let facts = facts.into_iter();
@@ -269,6 +272,8 @@ impl Supervisor {
                                 fingerprint: launch.fingerprint,
                                 started: now,
                                 alive: None,
+                                activity: Activity::default(),
+                                has_lost_rules: false,
                                 terminated: None,
                                 epoch: launch.epoch,
                                 has_turn: false,
@@ -322,6 +327,7 @@ impl Supervisor {
             );
         }
         if ending == Ending::Removed {
+            super::network::remove_control_plane(&context).await;
             assert!(self.processes.is_empty(), "a program outlives its keys");
             let copy = encryption::is_held_elsewhere(&context).then_some(secrets_key::FOLDER);
             for folder in FOLDERS.into_iter().chain(["pki"]).chain(copy) {

@@ -20,8 +20,8 @@ use crate::runtime::WallTime;
 use crate::tls::ApiKey;
 
 const NOW: WallTime = WallTime::from_millis(1_764_000_000_000);
-const CONTROL_PLANE: NodeId = NodeId(1);
-const WORKER: NodeId = NodeId(2);
+pub(super) const CONTROL_PLANE: NodeId = NodeId(1);
+pub(super) const WORKER: NodeId = NodeId(2);
 
 fn local() -> Local {
     Local {
@@ -41,7 +41,7 @@ fn local() -> Local {
     }
 }
 
-fn cluster() -> (MemberView, Arc<Secrets>) {
+pub(super) fn cluster() -> (MemberView, Arc<Secrets>) {
     let secrets = Secrets::create(1, NOW).unwrap();
     let mut view = MemberView::empty(ClusterId(1), Epoch(1), Vec::new());
     let mut seats = Vec::new();
@@ -118,7 +118,7 @@ fn worker_gets_only_the_certificates_of_its_own_node() {
 fn removal_denies_every_client_certificate_of_the_member_and_ends_its_watches() {
     let (mut view, secrets) = cluster();
     let held = ask_for_all(&view, CONTROL_PLANE, &secrets);
-    assert_eq!(held.credentials.len(), Purpose::ALL.len());
+    assert_eq!(held.credentials.len(), Purpose::ALL.len() - 1);
     for Credential { subject, .. } in held.credentials.values() {
         assert!(subject.groups.contains(&member_group(1)) || !subject.hosts.is_empty());
         assert!(!subject.groups.iter().any(|it| it == "system:masters"));
@@ -138,6 +138,21 @@ fn removal_denies_every_client_certificate_of_the_member_and_ends_its_watches() 
     let outdated = after.launches.iter().filter(|(_, it)| it.epoch > 9);
     assert!(outdated.map(|(it, _)| *it).eq([Program::ApiServer]));
     assert_eq!(after.network.unwrap().routes, []);
+}
+
+#[test]
+fn kubeconfig_names_the_api_address_and_its_user_belongs_to_no_member() {
+    let (mut view, secrets) = cluster();
+    let settings = view.kubernetes.as_mut().unwrap().settings.as_mut();
+    settings.unwrap().api_address = "192.0.2.100".to_owned();
+    let held = ask_for_all(&view, CONTROL_PLANE, &secrets);
+    let subject = |purpose| &held.credentials[&purpose].subject;
+    assert_eq!(subject(Purpose::Operator).groups, ["quorate:admins"]);
+    assert!(subject(Purpose::ApiServer).hosts.contains("192.0.2.100"));
+    let config = &plan(&view, CONTROL_PLANE, &held).files[super::REMOTE_CONFIG];
+    assert!(config.contains("https://192.0.2.100:6443"));
+    let of_worker = ask_for_all(&view, WORKER, &secrets).credentials;
+    assert!(!of_worker.contains_key(&Purpose::Operator));
 }
 
 #[test]
@@ -240,6 +255,7 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
         api_ready: true,
         node_ready: true,
         troubles: vec!["a\u{1b}\nb".to_owned()],
+        ..ProgramsReply::default()
     };
     let replies = BTreeMap::from([
         (CONTROL_PLANE, Err(Error::transient("gone"))),
@@ -254,7 +270,7 @@ fn worker_cannot_count_as_an_api_server_or_control_the_terminal() {
     assert!(!summary.ready);
     assert_eq!(
         summary.text,
-        "kubernetes: 1.34.3, 0 of 1 API servers ready, 1 of 2 nodes ready\n  m1: no report: gone\n  m2: ab\n  secrets: Quorate does not encrypt them; to begin, run `quorate kubernetes secrets-key --create > FILE`"
+        "kubernetes: 1.34.3, 0 of 1 API servers ready, 1 of 2 nodes ready\n  m1: no report: gone\n  m2: ab\n  m2: network: its version probes no paths\n  secrets: Quorate does not encrypt them; to begin, run `quorate kubernetes secrets-key --create > FILE`"
     );
 }
 

@@ -133,4 +133,6 @@ pub(crate) fn shows_alarms_and_kubernetes_as_text(program: &Path) {
     }
     assert_eq!(browser.ask("document.images.length"), 0);
     inspect(browser, "alarm");
+    let blocked = "verdict({voters: {}, availability: 'highly_available'}, {blocked_paths: 1})[0]";
+    assert_eq!(browser.ask(blocked), "bad");
 }

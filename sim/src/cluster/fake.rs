@@ -19,10 +19,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate::kubernetes::Error;
 use quorate::kubernetes::host::{
-    Credential, Host, MachineChange, Network, Process, Program, Request,
+    Credential, Host, MachineChange, Network, Probe, Process, Program, Request,
 };
+use quorate::kubernetes::{Error, Reporter};
 use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
@@ -52,14 +52,24 @@ pub(super) struct Fakes {
     /// The members whose Node a supervisor has deleted while their kubelet ran.
     pub(super) evicted: BTreeSet<u64>,
     pub(super) objects: Objects,
+    /// The machine that has last renewed the API address.
+    pub(super) last_holder: Option<HostId>,
     starts: u64,
 }
 
 /// What a supervisor sets on its machine beside files.
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 #[derive(Default)]
 pub(super) struct HostState {
+    pub(super) reporter: Option<Reporter>,
     pub(super) member: u64,
     pub(super) network: Option<Network>,
+    /// Whether the kernel has the rules that kube-proxy writes at its start.
+    pub(super) has_service_rules: bool,
+    /// Whether it drops the packets of pods and of other machines, except those of the store.
+    pub(super) has_firewall: bool,
+    /// While it holds the API address: its renewals in a row that followed another machine's.
+    pub(super) address_turns: Option<u32>,
     /// Whether the present containerd has the pause image.
     pub(super) has_image: bool,
     pub(super) has_pods: bool,
@@ -80,8 +90,22 @@ impl Fakes {
             // A kubelet starts the pods again.
             MachineChange::RemovePods => state.has_pods = has_kubelet,
             MachineChange::RemoveNetwork => state.network = None,
+            MachineChange::ReleaseAddress(_) => state.address_turns = None,
+            // Renewals are frequent, so they fail more rarely.
+            MachineChange::HoldAddress(_) if !(fails && dice.is_multiple_of(64)) => {
+                self.hold_address(host);
+            }
+            MachineChange::AnnounceAddress(_) => {
+                assert!(state.address_turns.is_some(), "no address to announce");
+            }
             _ if fails => return Err(Error::Transient("a tool has failed".to_owned())),
             MachineChange::PrepareRuntime => state.has_image = true,
+            MachineChange::SetRoutes(_)
+            | MachineChange::RestoreHostPorts(_)
+            | MachineChange::FindImage { .. }
+            | MachineChange::PrepareAddress(..)
+            | MachineChange::HoldAddress(_)
+            | MachineChange::RemoveAddressRules => {}
             MachineChange::SetNetwork(network) => {
                 let mut subnets = BTreeSet::from_iter(network.own);
                 let are_distinct = network.routes.iter().all(|route| subnets.insert(route.0));
@@ -130,6 +154,9 @@ pub(super) struct Run {
     /// Present after a signal that the program obeys.
     steps_to_end: Option<u64>,
     hangs: bool,
+    /// Whether it works, but responds to nothing in time.
+    pub(super) is_slow: bool,
+    cpu_time: u64,
     /// What it has read at its start.
     pub(super) files: Files,
     /// The file in which an API server finds the members.
@@ -140,7 +167,7 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn is_well(&self) -> bool {
-        self.steps_to_ready == 0 && !self.hangs && self.steps_to_end.is_none()
+        self.steps_to_ready == 0 && !self.hangs && !self.is_slow && self.steps_to_end.is_none()
     }
 }
 
@@ -248,6 +275,12 @@ impl Host for Machine {
         })
     }
 
+    fn probe(&self, probe: Probe) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(std::future::ready(
+            self.fakes.lock().probe(self.host, probe),
+        ))
+    }
+
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {
         let dice = runtime::random();
         let outcome = self.fakes.lock().change(self.host, change, dice);
@@ -272,10 +305,15 @@ impl Machine {
                     && (host.ip() == ip.to_string()
                         || quorate_simulator::dhcp_address(Some(*host)) == ip)
             }
+            None if request.path == "/metrics" => *host == self.host && *program == Program::Proxy,
             None => *host == self.host && *program == Program::Kubelet,
         };
         let mut runs = fakes.runs.iter();
         let (_, server) = runs.find(|(key, run)| is_asked(key) && run.is_well())?;
+        if request.path == "/metrics" {
+            let metric = "kubeproxy_sync_proxy_rules_last_timestamp_seconds 1.7e+09";
+            return Some((200, metric.to_owned()));
+        }
         let Some(rest) = request.path.strip_prefix("/api/v1/nodes") else {
             let response = fakes.objects.respond(request);
             let (status, body) = response.unwrap_or((200, serde_json::json!({})));
@@ -342,6 +380,14 @@ impl Process for FakeProcess {
         }
     }
 
+    fn cpu_time(&self) -> u64 {
+        self.fakes
+            .lock()
+            .runs
+            .get(&self.key)
+            .map_or(0, |run| run.cpu_time)
+    }
+
     fn ended(&mut self) -> Option<String> {
         let (program, dice) = (self.key.1, runtime::random() % STEPS_PER_FAULT);
         // A read may cut the power, which drops programs. So the lock is taken afterwards.
@@ -366,6 +412,7 @@ impl Process for FakeProcess {
         if run.hangs {
             return None;
         }
+        run.cpu_time += 1;
         if let Some(file) = reloaded.flatten().filter(|it| *it != run.authorization) {
             run.authorized += &file;
             run.authorization = file;
@@ -379,6 +426,7 @@ impl Process for FakeProcess {
             let name = flag(&self.arguments, "--hostname-override");
             fakes.nodes.insert(name.to_owned());
         }
+        fakes.host(self.key.0).has_service_rules |= becomes_ready && program == Program::Proxy;
         (may_fail && dice == 0).then(|| "by itself".to_owned())
     }
 }

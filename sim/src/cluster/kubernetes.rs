@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate::kubernetes::host::Program;
 use quorate::membership::MemberView;
+use quorate::proto::admin::KubernetesStatusReply;
 use quorate::runtime::{self, Found};
 use quorate::storage::data_dir::KUBERNETES;
 
@@ -37,6 +38,49 @@ impl<E: Engine> Cluster<'_, E> {
         fakes.lock().installed.insert(HostId::new(number), versions);
     }
 
+    /// Turns a firewall on or off that leaves only the store's port open.
+    pub fn set_firewall(&mut self, number: u16, is_on: bool) {
+        self.operator
+            .lock()
+            .fakes
+            .lock()
+            .host(HostId::new(number))
+            .has_firewall = is_on;
+    }
+
+    /// Makes a running program slow or fast. Returns whether it was slow, which a restart ends.
+    pub fn set_slow(&mut self, number: u16, program: Program, is_slow: bool) -> bool {
+        let fakes = Arc::clone(&self.operator.lock().fakes);
+        let mut fakes = fakes.lock();
+        let run = fakes.runs.get_mut(&(HostId::new(number), program));
+        run.is_some_and(|run| std::mem::replace(&mut run.is_slow, is_slow))
+    }
+
+    /// Whether a machine has taken the API address, and has neither released it nor started again.
+    #[must_use]
+    pub fn holds_api_address(&self, host: HostId) -> bool {
+        self.operator
+            .lock()
+            .fakes
+            .lock()
+            .host(host)
+            .address_turns
+            .is_some()
+    }
+
+    /// What `quorate status` says about Kubernetes on a machine. `None` if its node is down.
+    pub fn kubernetes_status(&mut self, host: HostId) -> Option<KubernetesStatusReply> {
+        let reporter = self
+            .operator
+            .lock()
+            .fakes
+            .lock()
+            .host(host)
+            .reporter
+            .clone()?;
+        self.world.run(host, TIMEOUT, reporter.gather())?
+    }
+
     /// Whether a removed member is cleaning this machine.
     pub(super) fn is_cleaning(&self, host: HostId) -> bool {
         self.operator.lock().fakes.lock().host(host).is_cleaning
@@ -62,6 +106,16 @@ impl<E: Engine> Cluster<'_, E> {
             let checked = self.world.run(host, TIMEOUT, check);
             let checked = checked.unwrap_or_else(|| Err("the node is down".to_owned()));
             checked.map_err(|why| NotYet::Kubernetes(format!("on {host} {why}")))?;
+        }
+        let holders = self
+            .nodes
+            .iter()
+            .filter(|it| self.holds_api_address(**it))
+            .count();
+        let status = self.kubernetes_status(self.nodes[0]).unwrap_or_default();
+        if holders != 1 || !status.ready {
+            let why = format!("{holders} machines hold the API address; {}", status.text);
+            return Err(NotYet::Kubernetes(why));
         }
         Ok(())
     }
@@ -93,6 +147,9 @@ impl<E: Engine> Cluster<'_, E> {
             tables.insert(table);
             if !is_whole || tables.len() > 1 {
                 return Err(format!("{host} has other routes than the members need"));
+            }
+            if !state.has_service_rules {
+                return Err(format!("{host} lacks the rules for Services"));
             }
             if !state.has_image {
                 return Err(format!("{host} lacks the pause image"));

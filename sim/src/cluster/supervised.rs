@@ -15,6 +15,7 @@ use quorate::runtime;
 use quorate::storage::data_dir::KUBERNETES;
 
 use super::fake::{Fakes, HostState, Machine, Versions};
+use super::fake_network::API_ADDRESS;
 use super::service::SharedOperator;
 use crate::host::HostId;
 
@@ -43,6 +44,7 @@ impl Supervised {
             enable: Some(KubernetesSettings {
                 pod_range: "172.16.0.0/16".to_owned(),
                 service_range: "172.17.0.0/16".to_owned(),
+                api_address: API_ADDRESS.to_string(),
                 ..KubernetesSettings::default()
             }),
             options: Options {
@@ -82,6 +84,7 @@ impl Supervised {
             local,
             None,
         ));
+        fakes.lock().host(host).reporter = kubernetes.as_ref().map(Kubernetes::reporter);
         Self {
             kubernetes,
             node,
@@ -161,6 +164,10 @@ impl Supervised {
                 self.fakes.lock().reasons_for_keys += 1;
                 let rotated = self.kubernetes.as_ref()?.rotate_keys().await;
                 rotated.ok().map(|()| "kubernetes-keys-rotated")
+            }
+            44..48 => {
+                let had = std::mem::take(&mut self.fakes.lock().host(self.host).has_service_rules);
+                had.then_some("kubernetes-rules-lost")
             }
             _ => None,
         }

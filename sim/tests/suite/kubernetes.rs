@@ -1,6 +1,7 @@
 //! The supervisor of Kubernetes over fake programs.
 
 use quorate::ids::NodeId;
+use quorate::kubernetes::host::Program;
 use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
 use quorate::runtime::Disk as _;
 use quorate::tls::ApiKey;
@@ -20,6 +21,9 @@ over_both_engines![
     programs_return_after_a_blackout_and_a_node_goes_with_its_member,
     what_expires_is_renewed_or_ends_in_its_time,
     deleted_files_are_written_again,
+    status_names_the_paths_that_a_firewall_blocks,
+    a_slow_program_is_not_restarted,
+    the_api_address_leaves_a_holder_that_is_cut_off_or_not_ready,
     an_upgrade_that_breaks_the_rules_of_skew_starts_no_program,
     a_worker_is_refused_the_keys_and_certificates_of_the_control_plane,
 ];
@@ -87,6 +91,54 @@ fn deleted_files_are_written_again<E: Engine>() {
         }
         assert!(cluster.converge(secs(0)).is_err());
         settle(cluster);
+    });
+}
+
+fn status_names_the_paths_that_a_firewall_blocks<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        for is_on in [true, false] {
+            cluster.set_firewall(WORKER, is_on);
+            cluster.advance(secs(10));
+            let status = cluster.kubernetes_status(HostId::new(1)).expect("it is up");
+            assert_eq!([status.ready, status.highly_available], [!is_on; 2]);
+            for target in ["kubelet", "pod network", "DNS", "Services"] {
+                let line = format!("{}: {target} blocked", HostId::new(WORKER));
+                assert_eq!(status.text.contains(&line), is_on, "{}", status.text);
+            }
+        }
+    });
+}
+
+fn a_slow_program_is_not_restarted<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        for is_slow in [true, false] {
+            for program in [Program::ApiServer, Program::Kubelet] {
+                assert_eq!(cluster.set_slow(2, program, is_slow), !is_slow);
+            }
+            cluster.advance(secs(if is_slow { 60 } else { 0 }));
+        }
+        settle(cluster);
+    });
+}
+
+fn the_api_address_leaves_a_holder_that_is_cut_off_or_not_ready<E: Engine>() {
+    in_kubernetes::<E>(|cluster| {
+        let holders = |cluster: &Cluster<'_, E>| {
+            Vec::from_iter((1..=WORKER).filter(|it| cluster.holds_api_address(HostId::new(*it))))
+        };
+        for is_cut_off in [true, true, false] {
+            let old = holders(cluster)[0];
+            match is_cut_off {
+                true => cluster.partition(&[old]).heal_after(secs(6)),
+                false => _ = cluster.set_slow(old, Program::ApiServer, true),
+            }
+            cluster.advance(secs(5));
+            let new = holders(cluster);
+            assert!(new.len() == 1 && new != [old], "{new:?} after {old}");
+            cluster.set_slow(old, Program::ApiServer, false);
+            cluster.advance(secs(10));
+            assert_eq!(holders(cluster), new, "the address has moved back");
+        }
     });
 }
 

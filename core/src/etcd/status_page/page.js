@@ -61,9 +61,11 @@ function span(ms) {
 function verdict(status, kubernetes) {
   if (!status.voters) return ["bad", "This node reaches no leader"];
   const { survives } = status.voters;
+  const takesWrites = ["highly_available", "available"].includes(status.availability);
+  if (takesWrites && kubernetes?.blocked_paths) return ["bad", "Network paths of Kubernetes are blocked"];
   switch (status.availability) {
     case "highly_available":
-      return !kubernetes || kubernetes.api_servers_ready >= 2
+      return !kubernetes || kubernetes.highly_available
         ? ["good", `Highly available: survives ${count(survives, "failure")}`]
         : ["doubt", "Only the datastore is highly available"];
     case "available": return ["doubt", "Available, but survives no failure"];

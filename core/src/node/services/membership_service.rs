@@ -116,6 +116,7 @@ impl Service for MembershipService {
                 | "/quorate.join.v1.Membership/Progress"
                 | "/quorate.join.v1.Membership/Certify"
                 | "/quorate.join.v1.Membership/ShareSecrets"
+                | "/quorate.join.v1.Membership/ClaimAddress"
                 | "/quorate.join.v1.Membership/Programs" => {
                     let service = self.node.kubernetes()?;
                     service.call(path, peer, call).await

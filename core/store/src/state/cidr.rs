@@ -42,6 +42,12 @@ impl Cidr {
         self.base.saturating_add(1).into()
     }
 
+    /// The last address before the broadcast address.
+    #[must_use]
+    pub fn last(self) -> Ipv4Addr {
+        (self.base | !self.mask()).saturating_sub(1).into()
+    }
+
     /// The /24 with this number, from 0. `None` if the range is too small.
     #[must_use]
     pub fn subnet(self, number: u32) -> Option<Self> {

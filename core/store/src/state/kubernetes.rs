@@ -23,6 +23,8 @@ pub struct Ranges {
     pub pods: Cidr,
     /// The addresses of Services.
     pub services: Cidr,
+    /// The address that follows a ready control plane.
+    pub api_address: Option<Ipv4Addr>,
 }
 
 impl Ranges {
@@ -46,14 +48,34 @@ impl Ranges {
                 "--pod-range {pods} and --service-range {services} overlap: change one of them"
             ));
         }
-        Ok(Self { pods, services })
+        let is_usable = |it: &Ipv4Addr| {
+            let is_unicast = matches!(it.octets()[0], 1..=126 | 128..224) && !it.is_link_local();
+            is_unicast && !pods.contains(*it) && !services.contains(*it)
+        };
+        let typed = &settings.api_address;
+        let api_address = typed.parse().ok().filter(is_usable);
+        if api_address.is_none() && !typed.is_empty() {
+            return Err(format!(
+                "--api-address {typed}: give a free IPv4 address of the control planes' network"
+            ));
+        }
+        Ok(Self {
+            pods,
+            services,
+            api_address,
+        })
     }
 
-    /// Checks that a machine's address is outside both ranges.
+    /// Checks that a machine's address is outside both ranges, and is not the API address.
     ///
     /// # Errors
     /// With the range that contains it.
     pub fn exclude(self, address: Ipv4Addr) -> Result<(), String> {
+        if self.api_address == Some(address) {
+            return Err(format!(
+                "--api-address {address} is the address of a machine: give a free address"
+            ));
+        }
         let ranges = [
             ("--pod-range", self.pods),
             ("--service-range", self.services),
@@ -167,7 +189,9 @@ pub fn grant(kubernetes: &Kubernetes, member: &Member, asked: Seat) -> Result<Se
 /// The feature level of a change. An older member would drop the fields that it does not know.
 pub(super) fn feature_level(change: Option<&Change>) -> u32 {
     match change {
-        Some(Change::Enable(it)) if it.arguments.is_empty() => FEATURE_LEVEL,
+        Some(Change::Enable(it)) if it.arguments.is_empty() && it.api_address.is_empty() => {
+            FEATURE_LEVEL
+        }
         Some(Change::Keys(_) | Change::Seat(_)) | None => FEATURE_LEVEL,
         Some(_) => ROLLOUT_LEVEL,
     }
@@ -394,6 +418,19 @@ mod tests {
         assert!(kubernetes.keys.as_ref().unwrap().exposed);
         let granted = grant(&kubernetes, &member(3), seat(3, 34, 34));
         assert_eq!(granted.unwrap().subnet, 0);
+    }
+
+    #[test]
+    fn api_address_is_no_address_of_a_machine_or_a_range() {
+        let seats_a_worker = |address: &str| {
+            let mut kubernetes = cluster();
+            kubernetes.settings.as_mut().unwrap().api_address = address.to_owned();
+            grant(&kubernetes, &member(4), seat(4, 0, 34)).is_ok()
+        };
+        assert!(seats_a_worker("192.0.2.100"));
+        for address in ["192.0.2.4", "10.96.0.9", "127.0.0.2", "224.0.0.1", "api"] {
+            assert!(!seats_a_worker(address), "{address}");
+        }
     }
 
     #[test]

@@ -70,6 +70,10 @@ impl<'a> NextSteps<'a> {
             if runs.has_pods && self.has_routes && !self.is_alone {
                 text += "Pods need all machines on one layer-2 network. NetworkPolicy is not enforced.\n";
             }
+            if !runs.has_pods && self.has_routes && !self.is_alone {
+                text +=
+                    "Webhooks in pods need routes, which this node sets only if it runs as root.\n";
+            }
             next = vec![(
                 format!("status --wait-ready{directory}"),
                 "waits for Kubernetes",

@@ -28,8 +28,10 @@ use crate::print::{self, say};
 pub(crate) const ABOUT_KUBECONFIG: &str = "\
 Print a kubeconfig with all rights, and with a context for each API server.
 
-It holds a private key, so treat it as a password. It is valid for more than three months, and \
-only while this node is a member.";
+It holds a private key, so treat it as a password. It is valid for more than three months.
+
+If the cluster has --api-address, the file names that address and outlives every member. \
+`quorate rotate-kubernetes-keys` revokes it. Otherwise it ends when this node is removed.";
 
 /// The long help of `quorate rotate-kubernetes-keys`.
 pub(crate) const ABOUT_ROTATE: &str = "\

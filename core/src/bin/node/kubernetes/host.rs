@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::kubernetes::Error;
-use quorate::kubernetes::host::{Host, MachineChange, Process, Program, Request};
+use quorate::kubernetes::host::{Host, MachineChange, Probe, Process, Program, Request};
 use quorate::runtime::BoxFuture;
 
 use super::process::Child;
 use super::programs::Programs;
-use super::{changes, http, images};
+use super::{changes, http, images, network, probe_pod};
 
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -60,6 +60,18 @@ impl Host for RealHost {
 
     fn images(&self) -> Result<(), Error> {
         self.images.lock().clone()
+    }
+
+    fn probe(&self, probe: Probe) -> BoxFuture<'_, io::Result<()>> {
+        match probe {
+            Probe::Connect(origin, server) => Box::pin(probe_pod::connect(origin, server)),
+            Probe::Resolve(origin, server) => Box::pin(probe_pod::resolve(origin, server)),
+            Probe::ServiceRules => {
+                let programs = Arc::clone(&self.programs);
+                let job = move || network::find_service_rules(&changes::Tools(&programs));
+                Box::pin(async { tokio::task::spawn_blocking(job).await? })
+            }
+        }
     }
 
     fn perform(&self, change: MachineChange) -> BoxFuture<'_, Result<(), Error>> {

@@ -48,6 +48,14 @@ pub(super) fn missing_controllers() -> Vec<String> {
     missing.map(message).collect()
 }
 
+/// The clock ticks that a process has run for. 0 if it does not exist.
+pub(super) fn cpu_time(process: u32) -> u64 {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+    // The name may hold spaces. `utime` and `stime` are the 12th and 13th field after it.
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+    fields.skip(11).take(2).flat_map(str::parse::<u64>).sum()
+}
+
 pub(super) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }

@@ -14,21 +14,27 @@
 //! * `host`: the real [`Host`](quorate::kubernetes::Host), with `process`, `http` and `changes`
 //! * `kubectl`: runs kubectl for the node
 //! * `addons`: `enable` and `disable`
+//! * `network`: routes and rules, with `firewall`, `host_ports`, `probe_pod` and `api_address`
 //! * `commands`: `kubectl`, `ctr`, `kubeconfig` and `rotate-kubernetes-keys`
 
 mod account;
 pub(crate) mod addons;
+mod api_address;
 mod changes;
 pub(crate) mod commands;
 mod drop_ins;
 pub(crate) mod fetch;
+mod firewall;
 mod host;
+mod host_ports;
 mod http;
 mod images;
 mod kubectl;
 mod machine;
+mod network;
 mod options;
 mod preflight;
+mod probe_pod;
 pub(crate) mod process;
 mod programs;
 mod releases;

@@ -192,6 +192,7 @@ fn cluster_settings(typed: &Settings, rest: KubernetesSettings) -> KubernetesSet
         upstream_timers: timers.map_or(rest.upstream_timers, |it| it == Timers::Upstream),
         foreign_network: network.map_or(rest.foreign_network, |it| it == PodNetwork::None),
         api_names: typed.api_names.clone().unwrap_or(rest.api_names),
+        api_address: typed.api_address.clone().unwrap_or(rest.api_address),
     }
 }
 
@@ -360,6 +361,10 @@ impl Preflight {
     fn check_address(&mut self, local: &Local, address: Ipv4Addr) {
         if local.pods.is_some() && address.is_loopback() {
             let error = "pods need an IPv4 address of this machine that is not loopback, and none was found: give --node-ip";
+            self.errors.push(error.to_owned());
+        }
+        if address.is_loopback() && self.settings.api_address.is_some() {
+            let error = "--api-address needs an API server on the network: give --node-ip";
             self.errors.push(error.to_owned());
         }
         if let Some(Ok(ranges)) = local.enable.as_ref().map(Ranges::of) {

@@ -163,6 +163,12 @@ impl Process for Child {
         (self.child, self.copies) = (None, None);
     }
 
+    fn cpu_time(&self) -> u64 {
+        self.child
+            .as_ref()
+            .map_or(0, |it| super::machine::cpu_time(it.id()))
+    }
+
     fn ended(&mut self) -> Option<String> {
         if self.takes_over && survivors::serves_dns(self.child.as_ref()?.id()) {
             self.takes_over = false;

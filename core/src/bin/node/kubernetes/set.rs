@@ -52,6 +52,9 @@ struct Changes {
     /// All further names and addresses of the API servers, separated by commas; "" for none
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     api_names: Option<Vec<String>>,
+    /// The address that follows a ready API server. An empty one removes it.
+    #[arg(long, value_name = "IP")]
+    api_address: Option<String>,
     /// How soon the pods of a failed machine move
     #[arg(long, value_enum)]
     kubernetes_timers: Option<Timers>,
@@ -71,6 +74,9 @@ impl Changes {
         settings
             .arguments
             .sort_by(|one, other| one.split('=').next().cmp(&other.split('=').next()));
+        if let Some(address) = &self.api_address {
+            settings.api_address.clone_from(address);
+        }
         if let Some(names) = &self.api_names {
             settings.api_names = names.iter().filter(|it| !it.is_empty()).cloned().collect();
         }
@@ -155,6 +161,7 @@ fn show(state: ConfigureResponse) {
         settings.service_range
     );
     say!("pod-network: {network}\nkubernetes-timers: {timers}");
+    say!("api-address: {}", settings.api_address);
     say!("api-names: {}", settings.api_names.join(","));
     for argument in settings.arguments {
         say!("arg: {argument}");

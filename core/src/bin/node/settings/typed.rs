@@ -269,6 +269,9 @@ pub(crate) struct Settings {
         value_delimiter = ','
     )]
     pub(crate) api_names: Option<Vec<String>>,
+    /// A free IPv4 address of the control planes' network, which follows a ready API server
+    #[arg(long, env = "QUORATE_API_ADDRESS", value_name = "IP")]
+    pub(crate) api_address: Option<String>,
 }
 
 /// The format of a log line.
@@ -359,6 +362,7 @@ impl Settings {
             pod_network: self.pod_network.or(those.pod_network),
             kubernetes_timers: self.kubernetes_timers.or(those.kubernetes_timers),
             api_names: self.api_names.or(those.api_names),
+            api_address: self.api_address.or(those.api_address),
         }
     }
 }

@@ -18,18 +18,28 @@ pub(super) fn ask(data_dir: &Path, needs_kubernetes: bool) -> Result<Report, Fai
     if let Some(kubernetes) = kubernetes {
         add_kubernetes(&mut report, &kubernetes);
         if needs_kubernetes && !kubernetes.ready && report.refusal.is_none() {
-            let message = "Kubernetes is not ready on this node";
+            let message = match kubernetes.blocked_paths {
+                0 => "Kubernetes is not ready on this node",
+                _ => "network paths of Kubernetes are blocked",
+            };
             report.refusal = Some(Failure::new(Exit::Unreachable, message));
         }
     }
     Ok(report)
 }
 
-/// High availability also needs a second API server.
+/// High availability also needs a second API server, and network paths that are known to work.
 fn add_kubernetes(report: &mut Report, kubernetes: &KubernetesStatusReply) {
     report.text = [report.text.trim_end(), &kubernetes.text].join("\n");
     report.json["kubernetes"] = serde_json::from_str(&kubernetes.json).unwrap_or_default();
-    if kubernetes.api_servers_ready < 2 && report.json["high_availability"] == true {
+    if kubernetes.blocked_paths > 0 {
+        let headline = "quorate is running, but network paths of Kubernetes are blocked\n";
+        report.text = report.text.replacen("quorate is running\n", headline, 1);
+    }
+    // A node of an older version has no such field.
+    let is_impaired = report.json["kubernetes"]["highly_available"] == false;
+    if (is_impaired || kubernetes.api_servers_ready < 2) && report.json["high_availability"] == true
+    {
         report.text = report
             .text
             .replace("high-availability: yes", "high-availability: no");

@@ -55,7 +55,7 @@ pub(crate) struct Arguments {
     endpoints: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Wait until the cluster accepts writes, and until Kubernetes is ready on this node.
+    /// Wait until the cluster accepts writes, Kubernetes is ready here, and its network works.
     #[arg(long)]
     wait_ready: bool,
     /// How long to wait: a number with s, m, h or d behind it.
