@@ -2,15 +2,13 @@
 
 import json
 import ssl
-import time
 
 import api
 import machine as network
 from cluster import DEFAULT, Failure, require
 from machine import CommandError
-from steps import APPS, Scenario
-
-DATA = f"{network.HOME}/quorate-data"
+from outages import DATA, SHARED, Outages
+from steps import APPS
 
 
 def status_for(machine, tls):
@@ -24,13 +22,18 @@ def status_for(machine, tls):
         return None
 
 
-class LifeCycle(Scenario):
+class LifeCycle(Outages):
     """One run. The docstring of each step is its title in the report."""
 
     def steps(self):
         return [
             self.start,
             self.join,
+            self.firewall,
+            self.reload_firewall,
+            self.move_address,
+            self.reboot,
+            self.damage_log,
             self.attack,
             self.leave,
             self.rotate_ca,
@@ -59,7 +62,7 @@ class LifeCycle(Scenario):
             reach() { $pod timeout 3 bash -c ': < /dev/tcp/127.0.0.1/6444' && echo yes || echo no; }
             reach
             # The node sets its rules again now and then.
-            for _ in 1 2; do nft flush chain ip quorate inbound; reach; done
+            for _ in 1 2 3; do nft flush chain ip quorate inbound; reach; done
         """
         # Without the node's rules the attack must work, or the first attempt has shown nothing.
         guarded, *unguarded = machine.run("sh", "-c", script).split()
@@ -91,7 +94,8 @@ class LifeCycle(Scenario):
         cluster.until("its node has ended", lambda: worker.node.poll() is not None)
         cluster.until("the pod runs elsewhere", lambda: set(cluster.pods("one")) - {worker.name})
         cluster.call("DELETE", f"{APPS}/deployments/one")
-        left = "pgrep -l 'httpd|dns'; ip -o l | grep cni0; ip route | grep 10.244; nft list tables"
+        left = "pgrep -l 'httpd|dns'; ip -o l | grep 'cni0\\|probe'; ip route show proto 113"
+        left += "; nft list tables"
         left = worker.run("sh", "-c", f"{left}; cd {DATA}/kubernetes && find pki etc -type f")
         require(not left, f"the worker still has: {left}")
         self.settle()
@@ -107,12 +111,15 @@ class LifeCycle(Scenario):
     def rotate_keys(self):
         """After the theft of a control plane, two rotations end its keys"""
         cluster = self.cluster
-        victim, old = cluster.servers()[-1], cluster.tls
+        victim = cluster.servers()[-1]
+        old = api.credentials(json.loads(victim.run("quorate", "kubeconfig")), cluster.work)
         self.power_off([victim])
         remove = ["remove-node", victim.name, "--force"]
         said = cluster.until("the member is removed", lambda: cluster.quorate(*remove))
         cluster.members.remove(victim)
         require("rotate-kubernetes-keys" in said, f"remove-node says: {said}")
+        self.settle()
+        cluster.until("its kubeconfig outlives it", lambda: status_for(SHARED, old) == 200, 20)
         try:
             cluster.quorate("rotate-kubernetes-keys")
             raise Failure("the keys were replaced while the thief could ask for them")
@@ -148,14 +155,3 @@ class LifeCycle(Scenario):
         machine.run("quorate", "restore", "backup.db")
         machine.start("start", "--kubernetes")
         self.settle()
-
-    def settle(self):
-        """Waits until `status` names no trouble, the Nodes are the members, and pods work."""
-        cluster, since = self.cluster, time.time()
-
-        def works():
-            cluster.log_in()
-            return cluster.are_programs_well() and cluster.are_nodes_ready(since)
-
-        cluster.until("Kubernetes is ready", works, pause=1)
-        cluster.until("the pods work", cluster.do_pods_work, pause=2)

@@ -12,6 +12,8 @@ FIGURES = [
     ("stall", "a machine dies: writes through the API stall", "s", 1),
     ("page", "a machine dies: all requests through the Ingress succeed again", "s", None),
     ("pod moves", "its pod runs elsewhere", "s", 55),
+    ("address", "its holder dies: `kubectl` works at the API address", "s", 5),
+    ("rules", "a firewall reloads: Services and a `hostPort` respond", "s", 15),
     ("not ready", "living Nodes that turn NotReady", "", 0),
     ("updates", "acknowledged updates", "", None),
     ("lost", "acknowledged updates lost", "", 0),

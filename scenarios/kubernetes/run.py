@@ -133,6 +133,7 @@ def main(typed):
         host.need_no_pods()
     if typed.life_cycle:
         host.PROGRAMS["etcdctl"] = "etcd-client"
+        host.TOOLS["ufw"] = "ufw"
     if with_images:
         host.BUILT[:] = ["quorate"]
         host.BUILD_TOOLS |= with_images.needs(typed)

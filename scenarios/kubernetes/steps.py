@@ -26,6 +26,9 @@ CONTAINERD = "/run/quorate-containerd/containerd.sock"
 class Scenario:
     """One run. The docstring of each step is its title in the report."""
 
+    # Further flags of the first start.
+    flags = []
+
     def __init__(self, work, build, report):
         self.build, self.report = build, report
         self.cluster = Cluster(work, report.folder)
@@ -49,7 +52,7 @@ class Scenario:
         network.create_switch()
         cluster = self.cluster
         first, began = cluster.boot(), time.monotonic()
-        first.start("start", "--kubernetes")
+        first.start("start", "--kubernetes", *self.flags)
         spec = {"clusterIP": SERVICE, "selector": {"app": "web"}, "ports": [{"port": 80}]}
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": spec}
         items = [workload("DaemonSet", "web"), service]
