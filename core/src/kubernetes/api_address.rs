@@ -15,14 +15,17 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use super::context::Context;
+use super::context::{Context, Seated};
 use super::error::Error;
 use super::host::{ADDRESS_LIFETIME, MachineChange};
 use crate::ids::NodeId;
-use crate::proto::join::{AddressClaim, AddressGrant};
+use crate::membership::MemberView;
+use crate::proto::join::{AddressClaim, AddressGrant, ProgressResponse};
 use crate::raft::rpc::peers::with_timeout;
 use crate::runtime::{self, Instant};
 
+/// The part under which `status` says why this machine cannot hold the address.
+pub(super) const FLAG: &str = "--api-address";
 const INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(2);
@@ -175,6 +178,23 @@ pub(super) async fn release(context: &Context) {
     tracing::info!(%address, "gave the API address up");
     let (holds, releases) = (false, true);
     ask(context, AddressClaim { holds, releases }).await;
+}
+
+/// The rollout of a new address stops at a control plane that cannot hold it.
+pub(super) fn add_progress(context: &Context, view: &MemberView, response: &mut ProgressResponse) {
+    let old = view.kubernetes.as_ref().and_then(|it| it.settings.as_ref());
+    if let Some(me) = Seated::of(view, context.me()).filter(|me| me.seat.api_minor != 0)
+        && let Some(address) = me.ranges.api_address
+        && old.is_some_and(|old| old.api_address != me.settings.api_address)
+    {
+        let findings = context.findings();
+        response.has_accepted &= findings.network.prepared == Some(address);
+        // The line may still be about the old address.
+        let refusal = findings.problems.get(FLAG);
+        if let Some(line) = refusal.filter(|it| it.starts_with(&format!("{address}: "))) {
+            response.failure = format!("{FLAG} {line}");
+        }
+    }
 }
 
 #[cfg(test)]

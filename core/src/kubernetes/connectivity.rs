@@ -256,6 +256,7 @@ impl<'v> Connectivity<'v> {
         );
         let flags = list(ports.iter().map(|it| format!("--add-port={it}/tcp")), " ");
         let permanent = "firewall-cmd --permanent";
+        let policy = format!("{permanent} --policy=pods");
         let mut lines = Vec::from_iter(self.routes.iter().cloned());
         lines.extend([
             format!("a firewall on {names} must accept TCP {tcp}, UDP {MEMBERLIST_PORT}, and all from and to {pods}. As root:"),
@@ -266,8 +267,8 @@ impl<'v> Connectivity<'v> {
             format!(
                 "  {permanent} {flags} --add-port={MEMBERLIST_PORT}/udp; \
                  {permanent} --zone=trusted --add-source={pods}; {permanent} --new-policy=pods; \
-                 {permanent} --policy=pods --add-ingress-zone=ANY --add-egress-zone=ANY \
-                 --add-rich-rule='rule family=ipv4 destination address={pods} accept'; \
+                 {policy} --add-ingress-zone=ANY; {policy} --add-egress-zone=ANY; \
+                 {policy} --add-rich-rule='rule family=ipv4 destination address={pods} accept'; \
                  firewall-cmd --reload"
             ),
         ]);

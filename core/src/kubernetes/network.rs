@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::api_address::Lease;
+use super::api_address::{FLAG, Lease};
 use super::context::{Context, Seated, api_server};
 use super::host::{MachineChange, Network, Probe, Request};
 use crate::proto::join::{NetworkReport, PathReport};
@@ -148,12 +148,11 @@ async fn replace_routes(context: &Context, routes: Vec<(Cidr, Ipv4Addr)>) {
 async fn prepare_address(context: &Context, wanted: Option<(Ipv4Addr, SocketAddrV4)>) {
     let was_prepared = context.findings().network.prepared.is_some();
     let outcome = match wanted {
-        Some((it, server)) => {
-            context
-                .host
-                .perform(MachineChange::PrepareAddress(it, server))
-                .await
-        }
+        Some((it, server)) => context
+            .host
+            .perform(MachineChange::PrepareAddress(it, server))
+            .await
+            .map_err(|error| error.reworded(|line| format!("{it}: {line}"))),
         None if was_prepared => {
             context
                 .host
@@ -162,7 +161,7 @@ async fn prepare_address(context: &Context, wanted: Option<(Ipv4Addr, SocketAddr
         }
         None => Ok(()),
     };
-    context.report("--api-address", &outcome);
+    context.report(FLAG, &outcome);
     context.findings().network.prepared = outcome.ok().and(wanted).map(|(address, _)| address);
 }
 

@@ -87,6 +87,7 @@ pub(super) async fn own(context: &Context) -> ProgressResponse {
             response.ready_epoch = run.epoch;
         }
     }
+    super::api_address::add_progress(context, &view, &mut response);
     let changed = view.kubernetes.iter().flat_map(rollout::changed_programs);
     for program in changed.filter(|it| running.plan.launches.contains_key(it)) {
         let has_accepted = match program {

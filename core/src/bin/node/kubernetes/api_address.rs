@@ -27,29 +27,26 @@ fn interface(address: Ipv4Addr) -> Result<String, Error> {
     let mut found = None;
     for it in near {
         if [it.address, it.address & it.mask, it.address | !it.mask].contains(&address) {
-            return Err(NeedsOperator(format!(
-                "{address} is not free on {}",
-                it.interface
-            )));
+            return Err(NeedsOperator(format!("it is not free on {}", it.interface)));
         }
         found = found.or(Some(it.interface));
     }
-    found.ok_or_else(|| NeedsOperator(format!("{address} is in no network of this machine")))
+    found.ok_or_else(|| NeedsOperator("it is in no network of this machine".to_owned()))
 }
 
 /// Sets the rules. They match only while this machine has the address.
 pub(super) fn prepare(tools: &Tools<'_>, address: Ipv4Addr, to: SocketAddrV4) -> Result<(), Error> {
     if !rustix::process::geteuid().is_root() || to.ip().is_loopback() {
-        return Err(NeedsOperator(format!(
-            "to hold {address}, a node needs root and a --node-ip on the network"
-        )));
+        return Err(NeedsOperator(
+            "its holder needs root, and a --node-ip on the network".to_owned(),
+        ));
     }
     interface(address)?;
     if !tools
         .ip(&format!("-4 route show via {address}"))?
         .is_empty()
     {
-        return Err(NeedsOperator(format!("{address} belongs to a router")));
+        return Err(NeedsOperator("it belongs to a router".to_owned()));
     }
     let chains = ["prerouting", "output"].map(|hook| {
         format!(
