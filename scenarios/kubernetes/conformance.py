@@ -40,7 +40,7 @@ def prepare(typed, work):
 
 
 def outcomes(suite):
-    """The state and the message of each test that ginkgo has selected, by its name."""
+    """The state, the seconds and the message of each test that ginkgo has selected, by its name."""
     found = {}
     for spec in suite["SpecReports"]:
         name = " ".join([*(spec["ContainerHierarchyTexts"] or []), spec["LeafNodeText"]])
@@ -72,6 +72,10 @@ class Conformance(Scenario):
             cluster.boot(is_worker=True).start("join", line, "--worker")
         cluster.log_in()
         self.await_nodes(since=0)
+        # A control plane without CPU time deletes namespaces more slowly than the tests make them.
+        cluster.kubectl("taint", "node", "m1", "node-role.kubernetes.io/control-plane:NoSchedule")
+        for cgroups in [host.cgroups(cluster.work), cluster.members[0].cgroups]:
+            host.weigh(cgroups, 4)
         cluster.await_images(self.wanted["images"])
 
     def test(self):
@@ -89,8 +93,9 @@ class Conformance(Scenario):
             done = subprocess.run(command, env=environment, stdout=log, stderr=log)
         (suite,) = json.loads((work / "ginkgo.json").read_text())
         found = outcomes(suite)
-        lines = [f"{state} {seconds:4.0f} s  {name}  {message}\n" for name, (state, seconds, message) in sorted(found.items())]
-        (folder / "tests.log").write_text("".join(lines))
+        with (folder / "tests.log").open("w") as log:
+            for name, (state, seconds, message) in sorted(found.items()):
+                print(f"{state} {seconds:4.0f} s  {name}  {message}", file=log)
         count = suite["PreRunStats"]["SpecsThatWillRun"] if focus else self.wanted["count"]
         passed = sum(state == "passed" for state, *_ in found.values())
         self.report.figures |= {"tests": count, "passed": passed}

@@ -134,6 +134,14 @@ def delegate(path):
     (path / "cgroup.subtree_control").write_text(" ".join(f"+{name}" for name in names))
 
 
+def weigh(cgroups, factor):
+    """Multiplies the usual CPU weight of a cgroup, which `cgroups` has for each hierarchy."""
+    name, usual = ("cpu.weight", 100) if IS_V2 else ("cpu.shares", 1024)
+    for path in cgroups.values():
+        if (path / name).exists():
+            (path / name).write_text(str(usual * factor))
+
+
 def vacate(path):
     """Moves the processes of a cgroup of v2 into its child `init`, as systemd does at a boot."""
     (path / "init").mkdir()

@@ -44,6 +44,17 @@ def with_libraries(program, place=None):
     return files | {place or f"bin/{program.name}": program.read_bytes()}
 
 
+def config(name, digests, settings):
+    """The configuration of an image whose layers have these digests."""
+    return json.dumps({
+        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+        "os": "linux",
+        # Without the label, a pod's status could name another image of the same content.
+        "config": {"Env": ["PATH=/bin"], "Labels": {"name": name}} | settings,
+        "rootfs": {"type": "layers", "diff_ids": digests},
+    }).encode()
+
+
 def bundle(recipes):
     """Images in the format of `docker save`. A recipe has the layers' files, then the settings."""
     blobs, manifest = {}, []
@@ -55,15 +66,8 @@ def bundle(recipes):
 
     for name, (*layers, settings) in recipes.items():
         layers = [add(archive(files)) for files in layers]
-        config = {
-            "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-            "os": "linux",
-            # Without the label, a pod's status could name another image of the same content.
-            "config": {"Env": ["PATH=/bin"], "Labels": {"name": name}} | settings,
-            "rootfs": {"type": "layers", "diff_ids": [f"sha256:{layer}" for layer in layers]},
-        }
-        config = add(json.dumps(config).encode())
-        manifest.append({"Config": config, "RepoTags": [name], "Layers": layers})
+        settings = add(config(name, [f"sha256:{layer}" for layer in layers], settings))
+        manifest.append({"Config": settings, "RepoTags": [name], "Layers": layers})
     return archive(blobs | {"manifest.json": json.dumps(manifest).encode()})
 
 
@@ -79,8 +83,13 @@ def pull(names, folder):
         subprocess.run(["skopeo", "copy", "--retry-times=3", *ends], check=True)
 
 
+def busybox(programs):
+    """The files of the image that the pods of a run use."""
+    return with_libraries(programs / "busybox") | {f"bin/{name}": "busybox" for name in APPLETS}
+
+
 def write(programs):
     """Puts `pause.tar` and an empty folder of images beside the programs."""
-    files = with_libraries(programs / "busybox") | {f"bin/{name}": "busybox" for name in APPLETS}
+    files = busybox(programs)
     (programs / "pause.tar").write_bytes(image(BUSYBOX, files, ["/bin/sleep", "2000000000"]))
     (programs / "images").mkdir(exist_ok=True)

@@ -21,6 +21,12 @@ ENVIRONMENT = [
     "QUORATE_KUBERNETES_DIR=/opt/programs",
     "HOME=/tmp",
 ]
+# By default a kubelet evicts pods and deletes images when the host's disk is 85% full.
+SHARED_DISK = """apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+imageGCHighThresholdPercent: 100
+evictionHard: {nodefs.available: 1Gi, imagefs.available: 1Gi}
+"""
 
 
 class HarnessError(Exception):
@@ -79,6 +85,13 @@ class Machine:
         """Where the host sees a file on the machine's disk."""
         return self.root / inside.lstrip("/")
 
+    def write(self, inside, content):
+        """Puts a text or bytes on the machine's disk. Returns the file's path on the host."""
+        path = self.path(inside)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
+        return path
+
     def in_cgroups(self, command):
         """A command that first moves itself into the machine's cgroups."""
         script = 'while [ "$1" != -- ]; do echo $$ > "$1/cgroup.procs"; shift; done'
@@ -97,6 +110,7 @@ class Machine:
         """Boots the machine and plugs it in. No node runs yet."""
         for path in self.cgroups.values():
             host.create_cgroup(path)
+        self.write("/etc/quorate/kubelet.d/0-shared-disk.yaml", SHARED_DISK)
         script = pathlib.Path(__file__).resolve().with_name("machine.sh")
         command = ["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--cgroup", "--fork"]
         command += ["--kill-child", "bash", script, self.name, self.root, self.programs]

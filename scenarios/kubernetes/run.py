@@ -27,6 +27,7 @@ import conformance
 import host
 import images
 from cluster import Failure
+from drop_ins import DropIns
 from life_cycle import LifeCycle
 from machine import CommandError
 from report import EXIT, Report
@@ -54,6 +55,7 @@ def arguments():
     add("--pods", choices=["yes", "no"], default="yes",
         help="with no, only three control planes run [default: %(default)s]")
     add("--addons", action="store_true", help="try the add-ons instead of faults")
+    add("--drop-ins", action="store_true", help="try an operator's settings instead of faults")
     add("--conformance", action="store_true", help="run upstream's tests instead of faults")
     add("--focus", action="append", default=[], metavar="REGEX",
         help="run only the conformance tests whose names match; may be repeated")
@@ -79,6 +81,7 @@ def perform(typed):
     kind = WithoutPods if typed.pods == "no" else LifeCycle if typed.life_cycle else Scenario
     kind = conformance.Conformance if typed.conformance else kind
     kind = addons.Addons if typed.addons else kind
+    kind = DropIns if typed.drop_ins else kind
     scenario = kind(typed.inside, typed.build, report)
     for step in scenario.steps():
         report.note(step.__doc__)
@@ -126,8 +129,8 @@ def clean_up(work, before):
 
 def main(typed):
     has_pods = typed.pods == "yes"
-    if typed.life_cycle + typed.addons + typed.conformance + (not has_pods) > 1:
-        refuse(["choose one of --life-cycle, --addons, --conformance and --pods no"])
+    if typed.life_cycle + typed.addons + typed.drop_ins + typed.conformance + (not has_pods) > 1:
+        refuse(["choose one of --life-cycle, --addons, --drop-ins, --conformance and --pods no"])
     with_images = conformance if typed.conformance else addons if typed.addons else None
     if not has_pods:
         host.need_no_pods()
