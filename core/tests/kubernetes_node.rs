@@ -123,6 +123,14 @@ fn joiner_gets_the_keys_and_failing_programs_do_not_end_the_store() {
     assert!(quorate(home, "status").output().unwrap().status.success());
     let key = |node: &str| fs::read(home.join(node).join("kubernetes/etc/accounts.key")).unwrap();
     assert_eq!(key("quorate-data"), key("m2"));
+    let saved = quorate(home, "kubernetes secrets-key").output().unwrap();
+    assert!(saved.status.success());
+    until(home, "kubernetes secrets-key --data-dir m2", &text(&saved));
+    let refused = quorate(home, "kubernetes set --arg kube-apiserver:--x")
+        .output()
+        .unwrap();
+    assert!(!refused.status.success() && text(&refused).contains("no luck"));
+    assert!(!until(home, "kubernetes set", "was undone").contains("--x"));
     until(home, "kubeconfig", "\"name\": \"m2\"");
 }
 

@@ -18,6 +18,7 @@ use quorate::proto::store::{LeaseGrant, LogId};
 use quorate::state::{self, Durability, State};
 use quorate::storage::data_dir::Beginning;
 use quorate::storage::sqlite::{Databases, OpenMode};
+use quorate::tls::secrets_key::SecretsKey;
 
 use crate::disk_images::DiskImages;
 use crate::nodes::{self, until};
@@ -29,13 +30,17 @@ const REVISION: i64 = 3;
 
 /// A snapshot of a Kubernetes cluster with one object, which belongs to a lease.
 fn file() -> Vec<u8> {
+    file_with("/registry/events/one", "1")
+}
+
+fn file_with(object: &'static str, value: &str) -> Vec<u8> {
     let directory = tempfile::tempdir().unwrap();
     let place = Databases::new(directory.path(), None);
     let mut state = State::open(&place, OpenMode::CreateIfMissing).unwrap();
     let put = |key: &'static str, lease| {
         Body::Put(PutRequest {
             key: key.into(),
-            value: "1".into(),
+            value: value.to_owned().into(),
             lease,
             ..PutRequest::default()
         })
@@ -45,7 +50,7 @@ fn file() -> Vec<u8> {
             id: 7,
             ttl_seconds: 3600,
         }),
-        put("/registry/events/one", 7),
+        put(object, 7),
         put("compact_rev_key", 0),
     ];
     let mut batch = state.begin().unwrap();
@@ -199,4 +204,34 @@ async fn a_restore_that_is_cut_off_anywhere_begins_anew_or_is_whole() {
     }
     assert!(refused > 2, "{refused} of {count}");
     check(&directory).await;
+}
+
+#[test]
+fn encrypted_secrets_are_restored_only_with_their_key() {
+    let (home, key) = (tempfile::tempdir().unwrap(), SecretsKey::generate());
+    let value = format!("k8s:enc:secretbox:v1:{}:x", key.name());
+    let file = file_with("/registry/secrets/default/one", &value);
+    let keys = |name, secrets| {
+        let mut import = Import::open(Cursor::new(&file), Sealing::Hashed).unwrap();
+        restore(
+            &config(&home.path().join(name)),
+            &mut import,
+            None,
+            &secrets,
+        )
+        .map(|it| it.keys)
+    };
+    for wrong in [
+        EncryptedSecrets::Refuse,
+        EncryptedSecrets::Open(SecretsKey::generate()),
+    ] {
+        assert!(matches!(
+            keys("a", wrong),
+            Err(RestoreError::LacksKey { count: 1, .. })
+        ));
+        assert!(!home.path().join("a").exists());
+    }
+    assert_eq!(keys("a", EncryptedSecrets::Open(key.clone())).unwrap(), 2);
+    assert!(home.path().join("a/kubernetes").join(key.file()).exists());
+    assert_eq!(keys("b", EncryptedSecrets::Delete).unwrap(), 1);
 }

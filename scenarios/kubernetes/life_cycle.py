@@ -10,6 +10,8 @@ from machine import CommandError
 from outages import DATA, SHARED, Outages
 from steps import APPS
 
+SECRET = "only-the-api-shows-this"
+
 
 def status_for(machine, tls):
     """The status with which a machine's API server responds to a client. None if TLS fails."""
@@ -35,6 +37,7 @@ class LifeCycle(Outages):
             self.reboot,
             self.damage_log,
             self.attack,
+            self.change_settings,
             self.leave,
             self.rotate_ca,
             self.rotate_keys,
@@ -69,6 +72,22 @@ class LifeCycle(Outages):
         require(guarded == "no", "a pod has reached the balancer")
         if "yes" not in unguarded:
             raise network.HarnessError("the attack fails without the rules too")
+
+    def change_settings(self):
+        """A refused argument reaches one API server, and a good one reaches all"""
+        cluster = self.cluster
+        cluster.kubectl("create", "secret", "generic", "kept", f"--from-literal=a={SECRET}")
+        try:
+            cluster.quorate("kubernetes", "set", "--arg=kube-apiserver:--wrong", seconds=300)
+            raise Failure("an unknown flag was rolled out")
+        except CommandError as error:
+            require("unknown flag: --wrong" in str(error), str(error))
+        logs = [one.path(f"{DATA}/kubernetes/logs/kube-apiserver.log") for one in cluster.servers()]
+        require(sum("--wrong" in log.read_text() for log in logs) == 1, "not one server has tried")
+        cluster.quorate("kubernetes", "set", "--arg=kube-apiserver:--event-ttl=2h", seconds=300)
+        for one in cluster.servers():
+            require("event-ttl=2h" in one.run("pgrep", "-a", "kube-apiserver"), "the flag is missing")
+        self.settle()
 
     def leave(self):
         """`leave` drains the worker, and ends its rights and its watches"""
@@ -148,10 +167,15 @@ class LifeCycle(Outages):
         (machine,) = self.cluster.members
         store = f"--endpoints=unix://{DATA}/kubernetes/store.socket"
         machine.run("etcdctl", store, "snapshot", "save", "backup.db")
+        backup = machine.path(f"{network.HOME}/backup.db").read_bytes()
+        require(SECRET.encode() not in backup, "the snapshot shows a Secret")
+        machine.run("sh", "-c", "quorate kubernetes secrets-key > secrets.key")
         self.power_off([machine])
         machine.path(DATA).rename(machine.path(f"{DATA}.old"))
         machine.power_on()
         self.cluster.away = []
-        machine.run("quorate", "restore", "backup.db")
+        machine.run("quorate", "restore", "backup.db", "--secrets-key=secrets.key")
         machine.start("start", "--kubernetes")
         self.settle()
+        kept = self.cluster.kubectl("get", "secret", "kept", "--template={{.data.a|base64decode}}")
+        require(kept.strip() == SECRET, "the Secret is lost")

@@ -1,6 +1,6 @@
 //! The half of a plan with the API server, the controllers and the scheduler.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use serde_json::{Value, json};
 
@@ -15,17 +15,18 @@ use crate::ids::NodeId;
 use crate::proto::store::Encryption;
 use crate::tls::pem;
 
+/// The loopback port with the health and the metrics of the controller-manager.
+pub const CONTROLLERS_PORT: u16 = 10257;
+/// The same of the scheduler.
+pub const SCHEDULER_PORT: u16 = 10259;
+
 /// Adds the three programs and the operator's files. `None` while a key is missing.
 pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
     let own = api_server(&draft.me.seat)?;
     add_api_server(draft, own)?;
     add_controllers(draft, own)?;
-    let kubeconfig = draft.login(Purpose::Scheduler, own)?;
-    let arguments = vec![
-        format!("--kubeconfig={kubeconfig}"),
-        "--secure-port=0".to_owned(),
-    ];
-    draft.launch(Program::Scheduler, arguments, &[Fact::OwnApi], None);
+    let (arguments, liveness) = add_client(draft, Purpose::Scheduler, own, SCHEDULER_PORT)?;
+    draft.launch(Program::Scheduler, arguments, &[Fact::OwnApi], liveness);
 
     let me = draft.me;
     let admin = draft.kubeconfig(Purpose::Admin, &[("local", draft.local.balancer())])?;
@@ -48,6 +49,44 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Option<()> {
     let remote = draft.kubeconfig(user, &servers)?;
     draft.reloaded_file(REMOTE_CONFIG, remote);
     Some(())
+}
+
+/// The arguments that the controllers and the scheduler have in common, and their probe.
+fn add_client(
+    draft: &mut Draft<'_>,
+    purpose: Purpose,
+    own: SocketAddrV4,
+    port: u16,
+) -> Option<(Vec<String>, Option<Request>)> {
+    let kubeconfig = draft.login(purpose, own)?;
+    let mut arguments = vec![format!("--kubeconfig={kubeconfig}")];
+    if !draft.local.has_health_ports {
+        arguments.push("--secure-port=0".to_owned());
+        return Some((arguments, None));
+    }
+    let serving = draft.credential(Purpose::Health)?;
+    let serving = draft.file(
+        "etc/health.pem",
+        serving.certificate_pem() + &serving.key_pem(),
+    );
+    arguments.extend([
+        "--bind-address=127.0.0.1".to_owned(),
+        format!("--secure-port={port}"),
+        format!("--tls-cert-file={serving}"),
+        format!("--tls-private-key-file={serving}"),
+        format!("--client-ca-file={}", draft.authority()),
+        format!("--authentication-kubeconfig={kubeconfig}"),
+        format!("--authorization-kubeconfig={kubeconfig}"),
+        // The ConfigMap that it would look up also has the CAs from before a rotation.
+        "--authentication-skip-lookup".to_owned(),
+    ]);
+    let trusted = Some(draft.me.keys.proxy_ca.clone());
+    let probe = Request::get(
+        SocketAddrV4::new(Ipv4Addr::LOCALHOST, port),
+        trusted,
+        "/healthz",
+    );
+    Some((arguments, Some(probe)))
 }
 
 /// Adds the key that signs the tokens of service accounts. Returns its path.
@@ -161,19 +200,16 @@ fn add_encryption(draft: &mut Draft<'_>, state: &Encryption) -> Option<String> {
 /// machine loses them.
 fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
     let (me, signing_key) = (draft.me, add_accounts_key(draft)?);
-    let mut arguments = vec![
-        format!(
-            "--kubeconfig={}",
-            draft.login(Purpose::ControllerManager, own)?
-        ),
+    let (mut arguments, liveness) =
+        add_client(draft, Purpose::ControllerManager, own, CONTROLLERS_PORT)?;
+    arguments.extend([
         format!("--root-ca-file={}", draft.authority()),
-        "--secure-port=0".to_owned(),
         // Without the key, Secrets of the type `service-account-token` stay empty.
         format!("--service-account-private-key-file={signing_key}"),
         "--use-service-account-credentials".to_owned(),
         // It creates this directory, by default in `/usr`.
         format!("--flex-volume-plugin-dir={}", draft.path("flex-volumes")),
-    ];
+    ]);
     if me.settings.foreign_network {
         arguments.push("--allocate-node-cidrs".to_owned());
         arguments.push(format!("--cluster-cidr={}", me.ranges.pods));
@@ -182,7 +218,12 @@ fn add_controllers(draft: &mut Draft<'_>, own: SocketAddrV4) -> Option<()> {
         arguments.push("--node-monitor-grace-period=16s".to_owned());
         arguments.push("--node-monitor-period=2s".to_owned());
     }
-    draft.launch(Program::ControllerManager, arguments, &[Fact::OwnApi], None);
+    draft.launch(
+        Program::ControllerManager,
+        arguments,
+        &[Fact::OwnApi],
+        liveness,
+    );
     Some(())
 }
 

@@ -24,6 +24,8 @@ pub struct Local {
     pub machine_ip: Option<Ipv4Addr>,
     /// The port of the API server. The balancer has the next one.
     pub api_port: u16,
+    /// Whether the controllers and the scheduler listen. Only one node of a machine has the ports.
+    pub has_health_ports: bool,
     /// The minor version of the API server. 0 on a worker.
     pub api_minor: u32,
     /// The version of the programs, for people.

@@ -16,7 +16,7 @@
 //! | `encryption.rs` | the key of the Secrets, from its creation to its use |
 //! | `signer.rs` | signs approved requests for client certificates |
 //! | `arguments.rs` | [`Argument`]: a further argument for a program |
-//! | `rollout.rs` | changes the settings, one member at a time |
+//! | `rollout.rs`, `change_tests.rs` | changes the settings, one member at a time; tests of changes |
 //! | `progress.rs` | whether programs have followed a change; restarts of API servers in turn |
 //! | `credential.rs` | a program's key and certificate |
 //! | `provision.rs` | a task that obtains the seat, the secrets and the credentials |
@@ -40,6 +40,8 @@ pub mod addons;
 mod api_address;
 mod arguments;
 mod balancer;
+#[cfg(test)]
+mod change_tests;
 mod connectivity;
 mod context;
 mod control_plane;
@@ -74,6 +76,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub use arguments::Argument;
+pub use control_plane::{CONTROLLERS_PORT, SCHEDULER_PORT};
 pub use drop_ins::DropIns;
 pub use error::Error;
 pub use host::Host;

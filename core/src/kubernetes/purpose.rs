@@ -32,6 +32,9 @@ pub(super) enum Purpose {
     ApiServer,
     KubeletCaller,
     FrontProxy,
+    /// The server of the controllers and of the scheduler, on loopback. The front proxy's CA signs
+    /// it, so that these programs cannot pose as an API server.
+    Health,
     ControllerManager,
     Scheduler,
     Admin,
@@ -44,10 +47,11 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::ApiServer,
         Self::KubeletCaller,
         Self::FrontProxy,
+        Self::Health,
         Self::ControllerManager,
         Self::Scheduler,
         Self::Admin,
@@ -64,6 +68,7 @@ impl Purpose {
             Self::ApiServer => "api-server",
             Self::KubeletCaller => "kubelet-caller",
             Self::FrontProxy => "front-proxy",
+            Self::Health => "health",
             Self::ControllerManager => "controller-manager",
             Self::Scheduler => "scheduler",
             Self::Admin => "admin",
@@ -83,7 +88,7 @@ impl Purpose {
     /// The certificate of the CA that signs for it.
     pub(super) fn authority(self, keys: &KubernetesKeys) -> &[u8] {
         match self {
-            Self::FrontProxy => &keys.proxy_ca,
+            Self::FrontProxy | Self::Health => &keys.proxy_ca,
             _ => &keys.cluster_ca,
         }
     }
@@ -137,6 +142,7 @@ impl Purpose {
                 return None;
             }
             Self::KubeletServer => server(&node, [address].into()),
+            Self::Health => server("health", [API_NAME.to_owned()].into()),
             Self::KubeletCaller => client(KUBELET_CALLER, None),
             Self::FrontProxy => client(FRONT_PROXY, None),
             Self::ControllerManager => client("system:kube-controller-manager", None),

@@ -114,7 +114,7 @@ impl Secrets {
         let subject = purpose.subject(member);
         let subject = subject.ok_or(TlsError::Request("is not allowed for this member"))?;
         let key = match purpose {
-            Purpose::FrontProxy => &self.proxy,
+            Purpose::FrontProxy | Purpose::Health => &self.proxy,
             _ => &self.cluster,
         };
         subject.issue(spki, (purpose.authority(&self.public), key), serial(), now)

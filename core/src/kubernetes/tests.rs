@@ -19,7 +19,7 @@ use crate::proto::store::{Kubernetes, KubernetesSettings, Member, Seat, Tombston
 use crate::runtime::WallTime;
 use crate::tls::ApiKey;
 
-const NOW: WallTime = WallTime::from_millis(1_764_000_000_000);
+pub(super) const NOW: WallTime = WallTime::from_millis(1_764_000_000_000);
 pub(super) const CONTROL_PLANE: NodeId = NodeId(1);
 pub(super) const WORKER: NodeId = NodeId(2);
 
@@ -32,6 +32,7 @@ fn local() -> Local {
         node_ip: None,
         machine_ip: Some(Ipv4Addr::new(192, 0, 2, 77)),
         api_port: 6443,
+        has_health_ports: true,
         api_minor: 34,
         version: "1.34.3".to_owned(),
         pods: Some(Pods {
@@ -73,7 +74,7 @@ pub(super) fn cluster() -> (MemberView, Arc<Secrets>) {
 }
 
 /// Every credential that the signer grants to a member that asks for all.
-fn ask_for_all(view: &MemberView, node: NodeId, secrets: &Arc<Secrets>) -> Held {
+pub(super) fn ask_for_all(view: &MemberView, node: NodeId, secrets: &Arc<Secrets>) -> Held {
     let member = Seated::of(view, node).unwrap();
     let credentials = Purpose::ALL.into_iter().filter_map(|purpose| {
         let key = ApiKey::generate().unwrap();
@@ -88,7 +89,7 @@ fn ask_for_all(view: &MemberView, node: NodeId, secrets: &Arc<Secrets>) -> Held 
     }
 }
 
-fn plan(view: &MemberView, node: NodeId, held: &Held) -> Plan {
+pub(super) fn plan(view: &MemberView, node: NodeId, held: &Held) -> Plan {
     Plan::of(&local(), Seated::of(view, node).unwrap(), held).unwrap()
 }
 

@@ -14,9 +14,9 @@ const PROGRAM: &str = "kube-controller-manager";
 /// The names of the controllers and the lines of the log are those of this version.
 const VERSION: &str = "v1.34.";
 
-/// Every controller that does not run.
+/// Every controller that does not run, although upstream's default has it.
 const OFF: &[&str] = &[
-    // It lacks `--cluster-signing-*`: the built-in signers would also sign for our own groups.
+    // It lacks `--cluster-signing-*`: it would sign any name, so the node signs in its place.
     "certificatesigningrequest-signing-controller",
     // It lacks `--allocate-node-cidrs`: the seats have the pod subnets.
     "node-ipam-controller",
@@ -24,10 +24,6 @@ const OFF: &[&str] = &[
     "cloud-node-lifecycle-controller",
     "node-route-controller",
     "service-lb-controller",
-    // These are off by default. The first two serve the bootstrap tokens of kubeadm.
-    "bootstrap-signer-controller",
-    "token-cleaner-controller",
-    "selinux-warning-controller",
     // Their feature gates are off by default.
     "device-taint-eviction-controller",
     "kube-apiserver-serving-clustertrustbundle-publisher-controller",
@@ -67,10 +63,18 @@ fn api_port() -> u16 {
 
 pub(crate) fn all_run_but_the_listed_ones(program: &Path) {
     let help = output(Command::new(program).arg("--help"));
-    let all = help
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("All controllers: "));
-    let all: BTreeSet<_> = all.unwrap().split(", ").collect();
+    let listed = |title| -> BTreeSet<_> {
+        let line = help
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(title));
+        line.unwrap()
+            .split(" (")
+            .next()
+            .unwrap()
+            .split(", ")
+            .collect()
+    };
+    let all = &listed("All controllers: ") - &listed("Disabled-by-default controllers: ");
 
     let mut world = World::new();
     let socket = format!("unix:{}", world.path("socket").display());

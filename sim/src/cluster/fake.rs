@@ -23,11 +23,13 @@ use quorate::kubernetes::host::{
     Credential, Host, MachineChange, Network, Probe, Process, Program, Request,
 };
 use quorate::kubernetes::{Error, Reporter};
+use quorate::node::NodeHandle;
 use quorate::runtime::{self, BoxFuture, WallTime};
 use quorate::tls::pem::certificates_from_pem;
 
 use super::fake_files::{Files, flag, login, read};
 use super::fake_objects::Objects;
+use super::fake_settings::Settings;
 use crate::host::HostId;
 
 /// The beginnings of the names of all files that a worker may have in `pki`.
@@ -44,6 +46,7 @@ pub(super) struct Fakes {
     pub(super) installed: BTreeMap<HostId, Versions>,
     pub(super) runs: BTreeMap<(HostId, Program), Run>,
     pub(super) nodes: BTreeSet<String>,
+    settings: Settings,
     pub(super) hosts: BTreeMap<HostId, HostState>,
     /// What removed members have left on their machines.
     pub(super) leftovers: BTreeMap<HostId, String>,
@@ -173,6 +176,7 @@ impl Run {
 
 /// A machine, for the life of one node.
 pub(super) struct Machine {
+    pub(super) node: Arc<NodeHandle>,
     pub(super) host: HostId,
     pub(super) directory: PathBuf,
     pub(super) is_worker: bool,
@@ -222,6 +226,14 @@ impl Host for Machine {
             files: Files::read(arguments)?,
             ..Run::default()
         };
+        let (member, view) = (
+            self.node.identity().node.0,
+            self.node.replica().peers().view(),
+        );
+        self.fakes
+            .lock()
+            .settings
+            .start(program, &run.files, member, &view)?;
         let is_first = self.running.lock().insert(program);
         assert!(is_first, "{program} runs twice on {}", self.host);
         run.id = {
@@ -299,6 +311,14 @@ impl Machine {
     fn respond(&self, request: &Request) -> Option<(u16, String)> {
         let mut fakes = self.fakes.lock();
         let is_asked = |(host, program): &(HostId, Program)| match request.authority {
+            Some(_) if request.address.ip().is_loopback() => {
+                let asked = (*program, request.address.port());
+                *host == self.host
+                    && matches!(
+                        asked,
+                        (Program::ControllerManager, 10257) | (Program::Scheduler, 10259)
+                    )
+            }
             Some(_) => {
                 let ip = *request.address.ip();
                 *program == Program::ApiServer
@@ -417,8 +437,8 @@ impl Process for FakeProcess {
             run.authorized += &file;
             run.authorization = file;
         }
-        // Only these two are probed, so only their hanging can be noticed.
-        let is_probed = matches!(program, Program::ApiServer | Program::Kubelet);
+        // The others are not probed, so their hanging could not be noticed.
+        let is_probed = !matches!(program, Program::Containerd | Program::Proxy | Program::Dns);
         run.hangs = may_fail && is_probed && run.is_well() && dice == 1;
         let becomes_ready = run.steps_to_ready == 1;
         run.steps_to_ready = run.steps_to_ready.saturating_sub(1);

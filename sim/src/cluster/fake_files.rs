@@ -24,7 +24,7 @@ const RELOADED: [&str; 4] = [
 /// A command line, and the content of each file that it names directly or through other files.
 #[derive(Clone, Default)]
 pub(super) struct Files {
-    arguments: Vec<String>,
+    pub(super) arguments: Vec<String>,
     contents: BTreeMap<String, String>,
 }
 
@@ -65,8 +65,9 @@ impl Files {
             if text != *held && !RELOADED.into_iter().any(is_of) {
                 return Err(format!("runs with an old {path}"));
             }
-            let is_proxy =
-                is_of("--proxy-client-cert-file") || is_of("--requestheader-client-ca-file");
+            let is_proxy = path.ends_with("/health.pem")
+                || is_of("--proxy-client-cert-file")
+                || is_of("--requestheader-client-ca-file");
             let authority = if is_proxy {
                 &keys.proxy_ca
             } else {

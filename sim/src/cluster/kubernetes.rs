@@ -166,6 +166,8 @@ impl<E: Engine> Cluster<'_, E> {
                 false => ALL_PROGRAMS,
             };
             let own = fakes.runs.iter().filter(|((at, _), _)| *at == host);
+            own.clone()
+                .try_for_each(|(key, run)| super::fake_settings::check(key.1, &run.files, view))?;
             let well = own.filter(|(_, run)| run.is_well()).count();
             if well != wanted {
                 return Err(format!("{well} of {wanted} programs are well on {host}"));

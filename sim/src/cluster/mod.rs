@@ -14,10 +14,10 @@
 //! clients about the cluster with what is true. `rotation` replaces the CAs.
 //! `quiet` starts nodes while nobody writes. `void_lines` and `void_certificates` try what must
 //! admit nobody. `supervised` runs the supervisor over the programs of `fake`, which keep their
-//! `fake_files`, `fake_objects` and `fake_network`, and `kubernetes` checks the result. `ageing`
-//! lets a year pass. `upgrade` makes a node count as an older one. `sql` has the SQL port and the
-//! operator's commands. `dialer` connects clients, also over TLS. `timeline` notes what has
-//! disturbed the cluster.
+//! `fake_files`, `fake_objects`, `fake_settings` and `fake_network`, and `kubernetes` checks the
+//! result. `ageing` lets a year pass. `upgrade` makes a node count as an older one. `sql` has the
+//! SQL port and the operator's commands. `dialer` connects clients, also over TLS. `timeline` notes
+//! what has disturbed the cluster.
 
 mod addresses;
 mod ageing;
@@ -29,6 +29,7 @@ mod fake;
 mod fake_files;
 mod fake_network;
 mod fake_objects;
+mod fake_settings;
 mod handles;
 mod intruding;
 mod isolation;

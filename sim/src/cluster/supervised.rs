@@ -54,6 +54,7 @@ impl Supervised {
             node_ip: None,
             machine_ip: None,
             api_port: 6443,
+            has_health_ports: true,
             api_minor: versions.api,
             version: format!("1.{}.0", versions.api),
             pods: Some(Pods {
@@ -62,6 +63,7 @@ impl Supervised {
             }),
         };
         let machine = Machine {
+            node: Arc::clone(&node),
             host,
             directory: local.directory.clone(),
             is_worker,
@@ -169,6 +171,7 @@ impl Supervised {
                 let had = std::mem::take(&mut self.fakes.lock().host(self.host).has_service_rules);
                 had.then_some("kubernetes-rules-lost")
             }
+            32..44 => super::fake_settings::change(self.kubernetes.as_ref()?).await,
             _ => None,
         }
     }

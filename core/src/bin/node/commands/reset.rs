@@ -52,6 +52,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let has_peers = kept.is_some_and(|kept| kept.view.members.len() > 1);
     if !arguments.yes {
         say!("A reset deletes the node in {shown}, with all its data and keys.");
+        say!("Snapshots of a Kubernetes need the file in kubernetes/secrets-keys: keep a copy.");
         if has_pods {
             say!(
                 "It ends all pods, and deletes their images, their volumes on this machine, and {}.",

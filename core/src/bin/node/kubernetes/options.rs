@@ -1,9 +1,13 @@
-//! Checks the operator's arguments, labels and taints for one machine.
+//! Checks the operator's arguments, labels and taints for one machine, and its optional ports.
 
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
+use std::sync::LazyLock;
 use std::{fs, io};
 
-use quorate::kubernetes::{Argument, Local, Options};
+use quorate::kubernetes::{Argument, CONTROLLERS_PORT, Local, Options, SCHEDULER_PORT};
 use quorate::runtime::{self, Access};
 use quorate::state::kubernetes::check_name;
 
@@ -48,6 +52,16 @@ pub(super) fn remember(local: &Local) -> io::Result<()> {
     let content = serde_json::to_vec(&(&local.options.labels, &local.options.taints))?;
     runtime::disk().create_directory(&local.directory)?;
     runtime::disk().write(&local.directory.join(REMEMBERED), &content, Access::Private)
+}
+
+/// Whether this node gets the ports of the controllers and of the scheduler. The programs open them
+/// much later, so a socket without a file tells other nodes of the machine that they are taken.
+pub(super) fn has_health_ports() -> bool {
+    static CLAIM: LazyLock<io::Result<UnixListener>> = LazyLock::new(|| {
+        UnixListener::bind_addr(&SocketAddr::from_abstract_name("quorate-health-ports")?)
+    });
+    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    CLAIM.is_ok() && is_free(CONTROLLERS_PORT) && is_free(SCHEDULER_PORT)
 }
 
 /// Whether a text has the form `[DOMAIN/]NAME[=VALUE]`.

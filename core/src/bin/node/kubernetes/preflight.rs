@@ -273,6 +273,7 @@ impl Preflight {
             node_ip: self.settings.node_ip,
             machine_ip: machine::address(self.known.address),
             api_port,
+            has_health_ports: !is_worker && options::has_health_ports(),
             api_minor: own.api_minor,
             version: api.or(kubelet).map_or_else(String::new, |it| it.0),
             pods,

@@ -223,5 +223,12 @@ fn last_line(log: &Path) -> Option<String> {
     let mut tail = [0; TAIL_BYTES as usize];
     let length = file.read_at(&mut tail, from).ok()?;
     let text = String::from_utf8_lossy(&tail[..length]);
-    text.trim_end().lines().next_back().map(str::to_owned)
+    // CoreDNS prints its usage after the error.
+    let mut lines = text.trim_end().lines();
+    let is_usage = |line: &&str| line.starts_with("  ") || line.starts_with("Usage of ");
+    lines
+        .clone()
+        .rfind(|line| !is_usage(line))
+        .or(lines.next_back())
+        .map(str::to_owned)
 }
