@@ -111,7 +111,11 @@ mod tests {
         render(
             name,
             addresses,
-            Ranges { pods, services },
+            Ranges {
+                pods,
+                services,
+                api_address: None,
+            },
             &[Ipv4Addr::new(10, 0, 0, 1)],
         )
     }

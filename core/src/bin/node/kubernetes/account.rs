@@ -31,7 +31,16 @@ pub(super) fn user(program: Program) -> Option<u32> {
             return None;
         }
     };
-    rustix::process::geteuid().is_root().then_some(user)
+    (rustix::process::geteuid().is_root() && is_mapped(user)).then_some(user)
+}
+
+/// Whether this user namespace has the user. That of `unshare -r` has only root.
+fn is_mapped(user: u32) -> bool {
+    let has_it = |line: &str| {
+        let numbers = Vec::from_iter(line.split_whitespace().flat_map(str::parse::<u32>));
+        matches!(numbers[..], [first, _, count] if user >= first && user - first < count)
+    };
+    fs::read_to_string("/proc/self/uid_map").map_or(true, |map| map.lines().any(has_it))
 }
 
 /// Makes the calling thread this user's. The caller must execute a program next.
