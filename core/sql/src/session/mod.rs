@@ -6,6 +6,16 @@
 //! SQLite keeps its page cache while the database's change counter stays the same. Two different
 //! commits on one base have the same counter. So a session has to be dropped when its changes, or
 //! changes in its base, are not known to be committed.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `statement.rs` | arguments and rows |
+//! | `rewrites.rs` | `VACUUM` and `ALTER COLUMN` |
+//! | `transaction_ids.rs` | the outcomes of transactions with an id |
+
+mod rewrites;
+mod statement;
+mod transaction_ids;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,13 +25,13 @@ use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Batch, Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Batch, Connection, OpenFlags};
 
 use crate::alter::AlterColumn;
 use crate::connection::PausableConnection;
 use crate::error::SqlError;
 use crate::heap::{self, Account};
-use crate::hrana::{Column, Description, Parameter, Rows, Statement, Value, weight};
+use crate::hrana::{Description, Parameter, Rows, Statement};
 use crate::interrupt::{self, Interrupt, Interrupter};
 use crate::limits::Limits;
 use crate::overlay::{Handle, Overlay};
@@ -31,6 +41,7 @@ use crate::scratch::Share;
 use crate::script::Intent;
 use crate::vfs::OverlayVfs;
 use crate::{authorizer, full_text, functions, program, script, shadow_tables};
+use statement::{bind, columns, fetch, take};
 
 /// SQLite reports its progress after this many steps.
 const STEPS_PER_REPORT: u16 = 1000;
@@ -51,15 +62,6 @@ const ARGUMENTS: i32 = 250;
 
 /// Where the first page has the version of the schema.
 const SCHEMA_COOKIE: u64 = 40;
-
-/// Creates the table of transaction ids at their first use, and forgets those older than a day.
-const PREPARE_IDS: &str = "
-    CREATE TABLE IF NOT EXISTS _quorate_transactions (
-        id TEXT PRIMARY KEY, committed INTEGER NOT NULL, at INTEGER NOT NULL
-    ) WITHOUT ROWID;
-    CREATE INDEX IF NOT EXISTS _quorate_transactions_at ON _quorate_transactions (at);
-    DELETE FROM _quorate_transactions WHERE id IN
-        (SELECT id FROM _quorate_transactions WHERE at < unixepoch() - 86400 LIMIT 8)";
 
 /// What a transaction may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -431,69 +433,6 @@ impl Session {
         self.checked(|| self.rows(sql, statement, room, floor))
     }
 
-    /// SQLite attaches a temporary database for this, which no client may do. A journal would be a
-    /// third copy of the database. Without one, a failure ends the session.
-    fn vacuum(&self) -> Result<Rows, SqlError> {
-        if !self.is_autocommit() {
-            self.trusted(|own| own.execute_batch("VACUUM"))?;
-        }
-        self.check_writable()?;
-        let vacuumed = self.trusted(|own| {
-            undefended(own, || own.execute_batch("PRAGMA main.journal_mode = OFF"))?;
-            own.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 1)?;
-            let vacuumed = own.execute_batch("VACUUM");
-            own.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-            own.execute_batch("PRAGMA main.journal_mode = DELETE")
-                .and(vacuumed)
-        });
-        match vacuumed.map_err(SqlError::from) {
-            Err(error) if error.code != "SQLITE_READONLY" => Err(error.into_fatal()),
-            result => result.map(|()| Rows::default()),
-        }
-    }
-
-    /// The rows are changed with the client's rights, and only the schema with our own.
-    fn alter_column(&self, change: &AlterColumn<'_>) -> Result<Rows, SqlError> {
-        self.check_writable()?;
-        let store =
-            |table: &str, sql: &str| {
-                self.trusted(|own| undefended(own, || {
-            let version: i32 = own.pragma_query_value(None, "schema_version", |row| row.get(0))?;
-            own.execute_batch("PRAGMA writable_schema = ON")?;
-            let update = "UPDATE main.sqlite_schema SET sql = ? WHERE type = 'table' AND name = ?";
-            own.execute(update, [sql, table])?;
-            own.pragma_update(None, "schema_version", version.wrapping_add(1))?;
-            // Not `RESET`, after which a rollback would keep the new schema in memory.
-own.execute_batch("PRAGMA writable_schema = OFF")?;
-read_schema(own)
-        }))
-            };
-        let has_keys = self
-            .connection
-            .db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY)?;
-        let frame = |sql: &str, has_triggers| {
-            let done = self.trusted(|own| {
-                own.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, has_triggers)?;
-                own.set_db_config(
-                    DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY,
-                    has_triggers && has_keys,
-                )?;
-                own.execute_batch(sql)
-            });
-            done.map_err(|error| SqlError::from(error).into_fatal())
-        };
-        let undo = match self.is_autocommit() {
-            true => "ROLLBACK; PRAGMA writable_schema = OFF",
-            false => "ROLLBACK TO altered; RELEASE altered; PRAGMA writable_schema = OFF",
-        };
-        frame("SAVEPOINT altered", false)?;
-        match change.run(&self.connection, has_keys, store) {
-            Ok(()) => frame("RELEASE altered", true).map(|()| Rows::default()),
-            Err(error) if error.is_fatal || frame(undo, true).is_err() => Err(error.into_fatal()),
-            Err(error) => Err(error),
-        }
-    }
-
     fn check_writable(&self) -> Result<(), SqlError> {
         match self.vfs.overlay().may_write() {
             true => Ok(()),
@@ -590,36 +529,6 @@ read_schema(own)
         })
     }
 
-    /// Whether the transaction with this id has committed or was given up. `None` if neither.
-    ///
-    /// # Errors
-    /// When the base cannot be read. The error is fatal.
-    pub fn outcome(&mut self, id: &str) -> Result<Option<bool>, SqlError> {
-        self.own(|own| {
-            let table = "SELECT 1 FROM sqlite_schema WHERE name = '_quorate_transactions'";
-            if !own.prepare(table)?.exists([])? {
-                return Ok(None);
-            }
-            let sql = "SELECT committed FROM _quorate_transactions WHERE id = ?1";
-            own.query_row(sql, [id], |row| row.get(0)).optional()
-        })
-    }
-
-    /// Records the outcome of a transaction, before [`Self::end`]. The record is in the same layer
-    /// as the transaction, so both are committed or neither.
-    ///
-    /// # Errors
-    /// When the id has an outcome already. The error is fatal.
-    pub fn record(&mut self, id: &str, committed: bool) -> Result<(), SqlError> {
-        self.own(|own| {
-            let before = self.carrier.save(own);
-            own.execute_batch(PREPARE_IDS)?;
-            let sql = "INSERT INTO _quorate_transactions VALUES (?1, ?2, unixepoch())";
-            own.execute(sql, (id, committed))?;
-            self.carrier.restore(own, &before)
-        })
-    }
-
     /// Runs statements of our own. Every error is fatal.
     fn own<T>(&self, job: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SqlError> {
         let result = self.checked(|| Ok(self.trusted(job)?));
@@ -705,105 +614,7 @@ fn interrupted() -> SqlError {
     SqlError::fatal("SQLITE_INTERRUPT", "the statement was interrupted")
 }
 
-/// Runs statements that SQLite refuses because they could damage a database.
-fn undefended(
-    own: &Connection,
-    job: impl FnOnce() -> rusqlite::Result<()>,
-) -> rusqlite::Result<()> {
-    own.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
-    let result = job();
-    own.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    result
-}
-
-/// Steps the statement in `place`. It stays there only if it has paused.
-fn fetch(
-    place: &mut Option<rusqlite::Statement<'_>>,
-    wants_rows: bool,
-    room: &mut usize,
-    floor: usize,
-) -> Result<Rows, SqlError> {
-    let (mut result, Some(mut statement)) = (Rows::default(), place.take()) else {
-        return Ok(Rows::default());
-    };
-    let (may_pause, mut pauses) = (statement.readonly(), false);
-    let mut rows = statement.raw_query();
-    while !pauses && let Some(row) = rows.next()? {
-        if !wants_rows {
-            continue;
-        }
-        let mut values = Vec::with_capacity(row.as_ref().column_count());
-        for column in 0..row.as_ref().column_count() {
-            // A statement with `RETURNING` has made its changes by now.
-            let is_fatal = !may_pause;
-            let value =
-                Value::of(row.get_ref(column)?).map_err(|error| SqlError { is_fatal, ..error })?;
-            take(room, value.weight())?;
-            values.push(value);
-        }
-        // A cursor has a line for each row.
-        take(room, if floor > 0 { 24 } else { 2 })?;
-        result.rows.push(values);
-        pauses = may_pause && *room < floor;
-    }
-    // The destructor would reset the statement. rusqlite has done that after the last row.
-    std::mem::forget(rows);
-    // Only now are the columns certain: a new schema makes SQLite prepare the statement again.
-    result.cols = columns(&statement, room)?;
-    *place = pauses.then_some(statement);
-    Ok(result)
-}
-
 /// Makes SQLite notice that another session has changed the schema.
 fn read_schema(connection: &Connection) -> rusqlite::Result<()> {
     connection.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))
-}
-
-/// Takes bytes from the room for results. The error is fatal, because SQLite commits a statement
-/// with `RETURNING` also when its rows are not read.
-fn take(room: &mut usize, bytes: usize) -> Result<(), SqlError> {
-    let why = "the response is too large: ask for fewer rows, use a cursor, or see --sql-max-response-mib";
-    let left = room.checked_sub(bytes);
-    *room = left.ok_or_else(|| SqlError::fatal("RESPONSE_TOO_LARGE", why))?;
-    Ok(())
-}
-
-fn columns(statement: &rusqlite::Statement<'_>, room: &mut usize) -> Result<Vec<Column>, SqlError> {
-    let mut all = Vec::new();
-    for column in statement.columns() {
-        let decltype = column.decl_type();
-        take(room, weight(column.name()) + decltype.map_or(0, weight))?;
-        all.push(Column {
-            name: column.name().to_owned(),
-            decltype: decltype.map(str::to_owned),
-        });
-    }
-    Ok(all)
-}
-
-/// Binds the arguments. A name may lack its first sign, and each parameter needs an argument.
-fn bind(statement: &mut rusqlite::Statement<'_>, asked: &Statement) -> Result<(), SqlError> {
-    let invalid = |why: &str| SqlError::new("ARGS_INVALID", why);
-    let mut values: Vec<_> = asked.args.iter().flatten().map(Some).collect();
-    if values.len() > statement.parameter_count() {
-        return Err(invalid("there are more arguments than parameters"));
-    }
-    values.resize(statement.parameter_count(), None);
-    for named in asked.named_args.iter().flatten() {
-        // SQLite compares the name with those of all parameters.
-        if interrupt::is_set() {
-            return Err(interrupted());
-        }
-        let mut names = ["", ":", "@", "$"]
-            .map(|sign| format!("{sign}{}", named.name))
-            .into_iter();
-        let index = names.find_map(|name| statement.parameter_index(&name).ok().flatten());
-        let index = index.ok_or_else(|| invalid("an argument names no parameter"))?;
-        values[index - 1] = Some(&named.value);
-    }
-    for (place, value) in values.into_iter().enumerate() {
-        let value = value.ok_or_else(|| invalid("a parameter has no argument"))?;
-        statement.raw_bind_parameter(place + 1, value.stored()?)?;
-    }
-    Ok(())
 }
