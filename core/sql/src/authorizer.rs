@@ -1,7 +1,8 @@
 //! What a client's statement may do. An action that is not listed here is refused. A pragma that is
 //! not listed has no effect, like one that SQLite does not know.
 
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::ffi;
+use rusqlite::hooks::Authorization;
 
 use crate::script;
 
@@ -91,17 +92,40 @@ const OWN_PRAGMAS: &[&str] = &[
 /// Functions and tables that reach behind SQL, or that make a `SELECT` write.
 const FORBIDDEN: [&str; 3] = ["load_extension", "pragma_optimize", "sqlite_dbpage"];
 
+/// The arguments of `sqlite3_set_authorizer`'s callback. The code says what the first two name.
+pub(crate) struct Action<'a> {
+    pub(crate) code: std::ffi::c_int,
+    pub(crate) first: Option<&'a str>,
+    pub(crate) second: Option<&'a str>,
+    pub(crate) database: Option<&'a str>,
+    /// The trigger or view whose code acts.
+    pub(crate) accessor: Option<&'a str>,
+}
+
+impl Action<'_> {
+    /// The name and the argument of a pragma.
+    fn pragma(&self) -> Option<(&str, Option<&str>)> {
+        (self.code == ffi::SQLITE_PRAGMA).then_some((self.first?, self.second))
+    }
+
+    /// Whether this inserts into one of these tables, or updates it.
+    fn writes(&self, tables: &[&str]) -> bool {
+        matches!(self.code, ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE)
+            && self.first.is_some_and(|it| tables.contains(&it))
+    }
+}
+
 fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Whether this may change the session's settings or its temporary tables.
-pub(crate) fn touches_session(context: &AuthContext<'_>) -> bool {
-    matches!(context.action, AuthAction::Pragma { .. }) || context.database_name == Some("temp")
+pub(crate) fn touches_session(action: &Action<'_>) -> bool {
+    action.pragma().is_some() || action.database == Some("temp")
 }
 
 /// Whether this leaves something in the session that cannot travel with its client.
-pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
+pub(crate) fn marks_session(action: &Action<'_>) -> bool {
     const OF_THE_FILE: [&str; 5] = [
         "application_id",
         "incremental_vacuum",
@@ -109,41 +133,35 @@ pub(crate) fn marks_session(context: &AuthContext<'_>) -> bool {
         "user_version",
         "wal_checkpoint",
     ];
-    let AuthAction::Pragma {
-        pragma_name,
-        pragma_value,
-    } = context.action
-    else {
+    let Some((pragma_name, pragma_value)) = action.pragma() else {
         return false;
     };
     let name = pragma_name.to_ascii_lowercase();
     let is_query = script::is_query(&name);
-    let is_temporary = context.database_name.is_some_and(|it| it != "main");
+    let is_temporary = action.database.is_some_and(|it| it != "main");
     let travels = is_among(&crate::portable::SETTINGS, &name)
         || is_among(&OF_THE_FILE, &name) && !is_temporary;
     // Two values of `data_version` can be compared only on one connection. FTS5 asks too, with the
     // name of the database.
-    (name == "data_version" && context.database_name.is_none())
+    (name == "data_version" && action.database.is_none())
         || pragma_value.is_some() && !is_query && !travels
 }
 
 /// Whether this changes the statistics, which each session loads with the schema.
-pub(crate) fn changes_statistics(context: &AuthContext<'_>) -> bool {
-    matches!(context.action, AuthAction::Insert { table_name } | AuthAction::Update { table_name, .. }
-        if table_name == "sqlite_stat1")
+pub(crate) fn changes_statistics(action: &Action<'_>) -> bool {
+    action.writes(&["sqlite_stat1"])
 }
 
 /// Whether this adds to a schema, or changes it.
-pub(crate) fn changes_schema(context: &AuthContext<'_>) -> bool {
-    matches!(context.action, AuthAction::Insert { table_name } | AuthAction::Update { table_name, .. }
-        if ["sqlite_master", "sqlite_temp_master"].contains(&table_name))
+pub(crate) fn changes_schema(action: &Action<'_>) -> bool {
+    action.writes(&["sqlite_master", "sqlite_temp_master"])
 }
 
 /// Whether this creates a trigger. SQLite does not call each one in `temp` temporary.
-pub(crate) fn creates_trigger(context: &AuthContext<'_>) -> bool {
+pub(crate) fn creates_trigger(action: &Action<'_>) -> bool {
     matches!(
-        context.action,
-        AuthAction::CreateTrigger { .. } | AuthAction::CreateTempTrigger { .. }
+        action.code,
+        ffi::SQLITE_CREATE_TRIGGER | ffi::SQLITE_CREATE_TEMP_TRIGGER
     )
 }
 
@@ -167,14 +185,10 @@ fn is_own_name(name: &str) -> bool {
 
 /// Judges an action. A statement that `is_own` gets only what the session needs on top of a
 /// client's rights, because a client's trigger can run further statements inside it.
-pub(crate) fn judge(context: &AuthContext<'_>, is_own: bool) -> Authorization {
+pub(crate) fn judge(action: &Action<'_>, is_own: bool) -> Authorization {
     use Authorization::{Allow, Deny, Ignore};
-    let AuthAction::Pragma {
-        pragma_name,
-        pragma_value,
-    } = context.action
-    else {
-        return if allows(context, is_own) { Allow } else { Deny };
+    let Some((pragma_name, pragma_value)) = action.pragma() else {
+        return if allows(action, is_own) { Allow } else { Deny };
     };
     let is = |names| is_among(names, pragma_name);
     match pragma_value {
@@ -188,49 +202,43 @@ pub(crate) fn judge(context: &AuthContext<'_>, is_own: bool) -> Authorization {
     }
 }
 
-fn allows(context: &AuthContext<'_>, is_own: bool) -> bool {
-    match context.action {
+fn allows(action: &Action<'_>, is_own: bool) -> bool {
+    let may_use = |name: &str| !is_among(&FORBIDDEN, name);
+    let may_change = |table: &str| (is_own || !is_own_name(table)) && may_use(table);
+    match action.code {
         // The copy of `VACUUM`.
-        AuthAction::Attach { filename } => is_own && filename.is_empty(),
-        AuthAction::CreateIndex { index_name, .. } if is_own_name(index_name) => is_own,
-        AuthAction::Function {
-            function_name: name,
-        }
-        | AuthAction::Read {
-            table_name: name, ..
-        } => !is_among(&FORBIDDEN, name),
-        AuthAction::Insert { table_name }
-        | AuthAction::Update { table_name, .. }
-        | AuthAction::Delete { table_name }
-        | AuthAction::CreateTable { table_name }
-        | AuthAction::CreateVtable { table_name, .. }
-        | AuthAction::DropVtable { table_name, .. }
-        | AuthAction::DropTable { table_name }
-        | AuthAction::AlterTable { table_name, .. }
-        | AuthAction::CreateIndex { table_name, .. }
-        | AuthAction::DropIndex { table_name, .. }
-        | AuthAction::CreateTrigger { table_name, .. }
-        | AuthAction::DropTrigger { table_name, .. }
-        | AuthAction::CreateTempTable { table_name }
-        | AuthAction::CreateTempIndex { table_name, .. }
-        | AuthAction::CreateTempTrigger { table_name, .. }
-        | AuthAction::CreateTempView {
-            view_name: table_name,
-        }
-        | AuthAction::CreateView {
-            view_name: table_name,
-        } => (is_own || !is_own_name(table_name)) && !is_among(&FORBIDDEN, table_name),
-        AuthAction::Select
-        | AuthAction::Recursive
-        | AuthAction::Transaction { .. }
-        | AuthAction::Savepoint { .. }
-        | AuthAction::DropView { .. }
-        | AuthAction::DropTempTable { .. }
-        | AuthAction::DropTempIndex { .. }
-        | AuthAction::DropTempTrigger { .. }
-        | AuthAction::DropTempView { .. }
-        | AuthAction::Reindex { .. }
-        | AuthAction::Analyze { .. } => true,
+        ffi::SQLITE_ATTACH => is_own && action.first == Some(""),
+        ffi::SQLITE_CREATE_INDEX if action.first.is_some_and(is_own_name) => is_own,
+        ffi::SQLITE_FUNCTION => action.second.is_some_and(may_use),
+        ffi::SQLITE_READ => action.first.is_some_and(may_use),
+        ffi::SQLITE_INSERT
+        | ffi::SQLITE_UPDATE
+        | ffi::SQLITE_DELETE
+        | ffi::SQLITE_CREATE_TABLE
+        | ffi::SQLITE_CREATE_VTABLE
+        | ffi::SQLITE_DROP_VTABLE
+        | ffi::SQLITE_DROP_TABLE
+        | ffi::SQLITE_CREATE_TEMP_TABLE
+        | ffi::SQLITE_CREATE_TEMP_VIEW
+        | ffi::SQLITE_CREATE_VIEW => action.first.is_some_and(may_change),
+        ffi::SQLITE_ALTER_TABLE
+        | ffi::SQLITE_CREATE_INDEX
+        | ffi::SQLITE_DROP_INDEX
+        | ffi::SQLITE_CREATE_TRIGGER
+        | ffi::SQLITE_DROP_TRIGGER
+        | ffi::SQLITE_CREATE_TEMP_INDEX
+        | ffi::SQLITE_CREATE_TEMP_TRIGGER => action.second.is_some_and(may_change),
+        ffi::SQLITE_SELECT
+        | ffi::SQLITE_RECURSIVE
+        | ffi::SQLITE_TRANSACTION
+        | ffi::SQLITE_SAVEPOINT
+        | ffi::SQLITE_DROP_VIEW
+        | ffi::SQLITE_DROP_TEMP_TABLE
+        | ffi::SQLITE_DROP_TEMP_INDEX
+        | ffi::SQLITE_DROP_TEMP_TRIGGER
+        | ffi::SQLITE_DROP_TEMP_VIEW
+        | ffi::SQLITE_REINDEX
+        | ffi::SQLITE_ANALYZE => true,
         _ => false,
     }
 }

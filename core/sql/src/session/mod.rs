@@ -9,21 +9,22 @@
 //!
 //! | file | what it holds |
 //! |---|---|
+//! | `hooks.rs` | the callback of SQLite's authorizer |
 //! | `statement.rs` | arguments and rows |
 //! | `rewrites.rs` | `VACUUM` and `ALTER COLUMN` |
 //! | `transaction_ids.rs` | the outcomes of transactions with an id |
 
+mod hooks;
 mod rewrites;
 mod statement;
 mod transaction_ids;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
-use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Batch, Connection, OpenFlags};
 
@@ -41,6 +42,7 @@ use crate::scratch::Share;
 use crate::script::Intent;
 use crate::vfs::OverlayVfs;
 use crate::{authorizer, full_text, functions, program, script, shadow_tables};
+use hooks::Hooks;
 use statement::{bind, columns, fetch, take};
 
 /// SQLite reports its progress after this many steps.
@@ -72,27 +74,9 @@ pub enum Mode {
     Write,
 }
 
-/// What the session shares with SQLite's callbacks.
-#[derive(Default)]
-struct Hooks {
-    steps: AtomicU64,
-    /// Set while the session runs a statement of its own.
-    is_trusted: AtomicBool,
-    /// Set when the settings or the temporary tables may have changed.
-    is_touched: AtomicBool,
-    /// Set when the session has state that cannot travel.
-    is_marked: AtomicBool,
-    /// Set when the transaction may have changed the statistics.
-    has_statistics: AtomicBool,
-    /// Set when a statement may have changed the schema.
-    has_new_schema: AtomicBool,
-    /// Set when the session may have a temporary trigger.
-    has_trigger: AtomicBool,
-}
-
 /// A connection of SQLite on an overlay.
 pub struct Session {
-    // Dropped in this order: the interrupt points to the connection, and that to the VFS.
+    // Dropped in this order: the interrupt points to the connection, and that to VFS and hooks.
     interrupt: Interrupt,
     connection: PausableConnection,
     carrier: Carrier,
@@ -148,6 +132,7 @@ impl Session {
             full_text::guard(own)?;
             Carrier::new(own)
         })?;
+        session.cookie.set(Some(session.stored_cookie()?));
         session.end()?;
         Ok(session)
     }
@@ -186,34 +171,11 @@ impl Session {
         connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
         connection.set_limit(Limit::SQLITE_LIMIT_FUNCTION_ARG, ARGUMENTS)?;
         functions::replace_all(connection)?;
-        let hooks = Arc::clone(&self.hooks);
-        connection.authorizer(Some(move |context: AuthContext<'_>| {
-            if !heap::has_stack() || interrupt::is_set() {
-                return Authorization::Deny;
-            }
-            hooks
-                .has_new_schema
-                .fetch_or(authorizer::changes_schema(&context), Ordering::Relaxed);
-            hooks
-                .has_trigger
-                .fetch_or(authorizer::creates_trigger(&context), Ordering::Relaxed);
-            // A trigger or a view is the client's, also inside a statement of our own.
-            let is_own = hooks.is_trusted.load(Ordering::Relaxed) && context.accessor.is_none();
-            let verdict = authorizer::judge(&context, is_own);
-            if is_own || verdict != Authorization::Allow {
-                return verdict;
-            }
-            hooks
-                .is_touched
-                .fetch_or(authorizer::touches_session(&context), Ordering::Relaxed);
-            if authorizer::marks_session(&context) {
-                hooks.is_marked.store(true, Ordering::Relaxed);
-            }
-            if authorizer::changes_statistics(&context) {
-                hooks.has_statistics.store(true, Ordering::Relaxed);
-            }
-            verdict
-        }))?;
+        #[expect(unsafe_code, reason = "the connection points to the hooks")]
+        // SAFETY: the order of the fields.
+        unsafe {
+            self.hooks.authorize(connection)
+        };
         let hooks = Arc::clone(&self.hooks);
         let is_over = move || {
             let done = hooks
@@ -378,10 +340,22 @@ impl Session {
             self.check_shadow_tables("main")?;
         }
         let result = self.dispatch(sql, statement, room, floor);
-        if self.hooks.has_new_schema.swap(false, Ordering::Relaxed) && result.is_ok() {
-            self.check_shadow_tables("temp")?;
-            if self.check_writable().is_ok() {
-                self.check_shadow_tables("main")?;
+        let is_over = result.as_ref().is_err_and(|error| error.is_fatal);
+        if self.hooks.has_new_schema.swap(false, Ordering::Relaxed) && !is_over {
+            // A statement that fails in a transaction may leave its half-made schema in memory,
+            // under the next version. Another session's change would make that version seem right.
+            // These checks read each schema that was locked, so SQLite notices at once.
+            for schema in ["temp", "main"] {
+                let is_due = match result {
+                    Ok(_) => schema == "temp" || self.check_writable().is_ok(),
+                    Err(_) => {
+                        self.connection.transaction_state(Some(schema))?
+                            == rusqlite::TransactionState::Write
+                    }
+                };
+                if is_due {
+                    self.check_shadow_tables(schema)?;
+                }
             }
         }
         result
@@ -444,20 +418,31 @@ impl Session {
     }
 
     /// Loads the schema of a new base, without taking a snapshot. SQLite does not notice for every
-    /// statement that its schema is old.
+    /// statement that its schema is old, and its version in memory may never have been committed.
     fn follow_schema(&self) -> Result<(), SqlError> {
         if self.has_snapshot() {
             return Ok(());
         }
+        let cookie = self.stored_cookie()?;
+        match self.cookie.replace(Some(cookie)) {
+            known if known == Some(cookie) => Ok(()),
+            _ if self.is_autocommit() => self.own(|own| {
+                own.execute_batch("PRAGMA writable_schema = RESET")?;
+                read_schema(own)
+            }),
+            // The savepoint makes temporary tables of FTS5 write what they have gathered.
+            _ => self.own(|own| {
+                own.execute_batch("SAVEPOINT reset; RELEASE reset; PRAGMA writable_schema = RESET")
+            }),
+        }
+    }
+
+    fn stored_cookie(&self) -> Result<[u8; 4], SqlError> {
         let mut cookie = [0; 4];
         self.vfs
             .overlay()
             .read(Handle::Database, SCHEMA_COOKIE, &mut cookie)?;
-        match self.cookie.replace(Some(cookie)) {
-            known if known == Some(cookie) => Ok(()),
-            _ if self.is_autocommit() => self.own(read_schema),
-            _ => self.own(|own| own.execute_batch("PRAGMA writable_schema = RESET")),
-        }
+        Ok(cookie)
     }
 
     /// Whether the program of a statement locks the database itself for a write.

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_sql::{Mode, Session};
+use quorate_base::proto::store::sql_command::Action;
+use quorate_sql::{Mode, Session, patch};
 use rusqlite::Connection;
 
 use crate::replica::{Replica, query, run};
@@ -250,4 +251,48 @@ fn a_temporary_trigger_never_passes_to_the_table_of_a_module() {
             .unwrap_err();
         assert_eq!((error.code, error.is_fatal), ("REFUSED", true));
     }
+}
+
+/// SQLite itself keeps some of these half-made schemas in memory.
+#[test]
+fn a_failed_change_leaves_no_false_schema() {
+    for failing in [
+        "ALTER TABLE f RENAME TO q",
+        "ALTER TABLE r RENAME TO q",
+        "CREATE VIRTUAL TABLE q USING fts5(x)",
+        "ALTER TABLE t ADD c DEFAULT 0 CHECK (c)",
+        "ALTER TABLE t ALTER COLUMN b TO b NOT NULL",
+    ] {
+        for changes in 0..4 {
+            let replica = Replica::in_memory();
+            replica.commit(
+                "CREATE TABLE t (a, b); INSERT INTO t (a) VALUES (1);
+                CREATE TABLE q_idx (a); CREATE TABLE q_rowid (a);
+                CREATE VIRTUAL TABLE f USING fts5(x); CREATE VIRTUAL TABLE r USING rtree(i, a, b)",
+            );
+            let mut old = writer(&replica);
+            let error = run(&mut old, &format!("BEGIN; {failing}")).unwrap_err();
+            assert!(!error.is_fatal, "{failing}");
+            run(&mut old, "COMMIT").unwrap();
+            if let Some(layer) = old.end().unwrap() {
+                let view = replica.view();
+                for part in patch::parts(&view.database, &*view, &layer, 1).unwrap() {
+                    replica.apply(Action::Change(part)).unwrap().unwrap();
+                }
+            }
+            replica.commit("CREATE UNIQUE INDEX i ON t (a)");
+            (0..changes).for_each(|n| replica.commit(&format!("CREATE TABLE t{n} (a)")));
+            let error = replica
+                .prepare(&mut old, "INSERT INTO t (a) VALUES (1)")
+                .expect_err(failing);
+            assert_eq!(error.code, "SQLITE_CONSTRAINT", "{failing}");
+        }
+    }
+}
+
+#[test]
+fn a_name_that_is_no_text_is_refused() {
+    let sql = "SELECT * FROM pragma_table_info(CAST(x'ff' AS TEXT))";
+    let error = run(&mut writer(&Replica::in_memory()), sql).unwrap_err();
+    assert_eq!(error.code, "SQLITE_AUTH");
 }
