@@ -30,8 +30,6 @@ const FIRST_CREDIT: u64 = 256 << 10;
 const REPORT_LIFE: Duration = Duration::from_secs(1);
 /// The least time between two requests to a member that lags or has little room.
 const RETRY: Duration = Duration::from_millis(20);
-/// For so long the limit of a silent member still counts.
-const MEMORY: Duration = Duration::from_secs(60);
 /// A change is refused when a member has gained no room for so long.
 const ROOM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A change of so many parts needs no room if its database does not grow. That is enough to drop a
@@ -63,8 +61,9 @@ struct Ledger {
 struct Account {
     /// How far `spent` may go. A member that does not report sets no limit.
     limit: u64,
-    /// The member's last figures, and when they came.
-    space: Option<(SqlSpace, Instant)>,
+    /// The member's last figures. Its limit on growth counts while it is silent, because it has to
+    /// take the databases when it returns.
+    space: Option<SqlSpace>,
     /// When the last request ended.
     asked: Option<Instant>,
     is_asking: bool,
@@ -150,8 +149,9 @@ impl Credit {
                 ..Account::default()
             });
             let left = account.limit.saturating_sub(spent);
-            let space = account.space.map(|(space, _)| space);
-            let full = space.filter(|it| grown > Some(it.live_limit) || left.max(it.room) < bytes);
+            let full = account
+                .space
+                .filter(|it| grown > Some(it.live_limit) || left.max(it.room) < bytes);
             let life = if full.is_some() || left < WINDOW / 2 {
                 RETRY
             } else {
@@ -176,10 +176,9 @@ impl Credit {
     async fn renew(self: Arc<Self>, node: NodeId, landed: u64) {
         let (space, now) = (self.ask(node).await, runtime::now());
         if let Some(account) = self.ledger.lock().accounts.get_mut(&node) {
-            let remembered = account.space.filter(|(_, at)| now - *at < MEMORY);
             *account = Account {
                 limit: space.map_or(u64::MAX, |it| landed + it.room.min(WINDOW)),
-                space: space.map(|it| (it, now)).or(remembered),
+                space: space.or(account.space),
                 asked: Some(now),
                 is_asking: false,
             };
