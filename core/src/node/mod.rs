@@ -69,7 +69,9 @@ use crate::runtime::{self, Listener, Lock, Task};
 use crate::storage::data_dir::{Beginning, Directory};
 use crate::tls::ClientPort;
 use crate::tls::handshake::NodeTls;
-use crate::transport::{Handler, Http1, Secure, ServerOptions, Strangers, Windows, serve};
+use crate::transport::{
+    Handler, Http1, Secure, ServerOptions, Strangers, Throttled, Windows, serve,
+};
 use background::raft_keeper::RaftKeeper;
 use clients::client_gateway::ClientGateway;
 use clients::etcd_backend::EtcdBackend;
@@ -473,7 +475,7 @@ impl Node {
                 Secure::Plain
             };
             let pages = PagesOnly::new(gateway.clone(), metrics.address);
-            self.spawn_server(listener, secure, Arc::new(pages), options);
+            self.spawn_server(Throttled::wrap(listener), secure, Arc::new(pages), options);
         }
         if let Some((is_secure, listener)) = sql_listener {
             if config.client_access == ClientAccess::Anyone && !context.replica.auth().is_enabled()
@@ -502,7 +504,7 @@ impl Node {
                 (Secure::Plain, advertised_hosts(config))
             };
             let sql = SqlListener::new(Arc::clone(&self.handle.sql), hosts);
-            self.spawn_server(listener, secure, Arc::new(sql), options);
+            self.spawn_server(Throttled::wrap(listener), secure, Arc::new(sql), options);
         }
         self.spawn_server(listener, secure, gateway, options);
     }

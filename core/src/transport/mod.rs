@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `server.rs` | [`serve`]: accepts connections and tells them when to end |
 //! | `connection_registry.rs` | the open connections of a listener, and which of them makes room |
+//! | `throttle.rs` | [`Throttled`]: a port's share of the thread |
 //! | `session.rs` | the life of one connection |
 //! | `http2.rs` | its requests and responses over HTTP/2 |
 //! | `websocket.rs` | [`WebSocket`]: its messages after an upgrade |
@@ -60,6 +61,7 @@ mod session;
 mod shortages;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tracked;
 mod websocket;
 mod write_buffer;
@@ -80,6 +82,7 @@ pub use response_budget::ResponseBudget;
 pub use secure::{Dial, PlainDial, Secure};
 pub use server::{Http1, ServerOptions, Strangers, Windows, serve};
 pub use shortages::{Audience, Shortages};
+pub use throttle::Throttled;
 pub use tracked::{call_weight, hold_until_sent};
 pub use websocket::WebSocket;
 
