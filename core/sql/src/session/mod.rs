@@ -174,8 +174,8 @@ impl Session {
         #[expect(unsafe_code, reason = "the connection points to the hooks")]
         // SAFETY: the order of the fields.
         unsafe {
-            self.hooks.authorize(connection)
-        };
+            self.hooks.authorize(connection);
+        }
         let hooks = Arc::clone(&self.hooks);
         let is_over = move || {
             let done = hooks

@@ -55,7 +55,8 @@ fn manifest(context: &Context, request: &AddonRequest) -> Result<String, Error> 
     let view = context.view();
     let me =
         Seated::of(&view, context.me()).ok_or_else(|| Error::transient("Kubernetes starts"))?;
-    let taken = Vec::from_iter(me.seats.iter().map(|seat| Ipv4Addr::from(seat.address)));
+    let machines = me.seats.iter().map(|seat| Ipv4Addr::from(seat.address));
+    let taken = Vec::from_iter(machines.chain(me.ranges.api_address));
     catalog::render(&request.name, &request.addresses, me.ranges, &taken).map_err(NeedsOperator)
 }
 
