@@ -89,7 +89,8 @@ class Outages(Scenario):
         frozen = self.await_holder()
         os.kill(frozen.node_pid(), signal.SIGSTOP)
         self.await_holder(but=frozen)
-        os.kill(frozen.node_pid(), signal.SIGCONT)
+        # `nsenter` has stopped with its child, and passes this signal on.
+        frozen.node.send_signal(signal.SIGCONT)
         alone = self.await_holder()
         others = [one for one in cluster.members if one is not alone]
         network.partition(alone, others)
