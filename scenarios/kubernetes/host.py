@@ -84,10 +84,9 @@ def gather(folders, build, programs):
     (programs / "cni").mkdir(parents=True)
     sources = {name: find(name, folders) for name in PROGRAMS} | {"quorate": build / "quorate"}
     for name, source in sources.items():
-        try:
-            os.link(source, programs / name)
-        except OSError:
-            shutil.copy(source, programs / name)
+        # A link would keep the owner, and a node runs no file that another user can change.
+        shutil.copyfile(source, programs / name)
+        (programs / name).chmod(0o755)
 
 
 def settings():

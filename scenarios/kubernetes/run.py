@@ -137,10 +137,13 @@ def main(typed):
     if typed.life_cycle:
         host.PROGRAMS["etcdctl"] = "etcd-client"
         host.TOOLS["ufw"] = "ufw"
-    if with_images:
+    if with_images or typed.drop_ins:
         host.BUILT[:] = ["quorate"]
+    if with_images:
         host.BUILD_TOOLS |= with_images.needs(typed)
     obstacles = host.obstacles(typed.programs, typed.build)
+    if typed.focus and not typed.conformance:
+        obstacles.append("--focus needs --conformance")
     if typed.report.exists():
         obstacles.append(f"{typed.report} exists: name a new folder")
     if obstacles:
