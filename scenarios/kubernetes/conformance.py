@@ -7,13 +7,21 @@ import host
 import images
 import machine as network
 import stand_ins
-from cluster import require
+from cluster import Cluster, require
 from machine import HarnessError
 from steps import Scenario
 from upstream import Upstream
 
 # Most tests wait, so far more of them run at once than the host has processors.
 PROCESSES = 20
+# The labels of each cluster's tests, and how many of them run at once.
+WHOLE = [("Conformance", PROCESSES)]
+SPLIT = [
+    ("Conformance && !Serial", PROCESSES),
+    ("Conformance && Serial && sig-scheduling", 1),
+    ("Conformance && Serial && !sig-scheduling", 1),
+]
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane:NoSchedule"
 
 
 def needs(typed):
@@ -35,6 +43,7 @@ def prepare(typed, work):
     else:
         stand_ins.write(upstream, typed.programs, programs / "images")
     wanted = {"focus": typed.focus, "count": upstream.test_count()}
+    wanted["shards"] = SPLIT if typed.split else WHOLE
     wanted["images"] = list(stand_ins.names(upstream))
     (work / "wanted.json").write_text(json.dumps(wanted))
 
@@ -57,49 +66,70 @@ class Conformance(Scenario):
     def __init__(self, work, build, report):
         super().__init__(work, build, report)
         self.wanted = json.loads((work / "wanted.json").read_text())
+        self.clusters = [Cluster(work, report.folder) for _ in self.wanted["shards"]]
+        for cluster in self.clusters:
+            # All machines share one switch, so their numbers must differ.
+            cluster.machines = self.cluster.machines
 
     def steps(self):
-        return [self.start, self.test]
+        return [self.start, self.test, self.check_status]
 
     def start(self):
         """A control plane and two workers are ready, and have imported the folder of images"""
         network.create_switch()
-        cluster = self.cluster
-        cluster.boot().start("start", "--kubernetes")
-        cluster.until("the API serves", lambda: cluster.kubectl("get", "--raw=/readyz"), pause=2)
-        for _ in range(2):
-            line = cluster.invite("--worker")
-            cluster.boot(is_worker=True).start("join", line, "--worker")
-        cluster.log_in()
-        self.await_nodes(since=0)
-        # A control plane without CPU time deletes namespaces more slowly than the tests make them.
-        cluster.kubectl("taint", "node", "m1", "node-role.kubernetes.io/control-plane:NoSchedule")
-        for cgroups in [host.cgroups(cluster.work), cluster.members[0].cgroups]:
-            host.weigh(cgroups, 4)
-        cluster.await_images(self.wanted["images"])
+        for cluster in self.clusters:
+            # A control plane that lacks CPU time deletes namespaces more slowly than the tests
+            # create them, and a test times out. So it has a higher weight, and no pods.
+            first = cluster.boot()
+            host.weigh(first.cgroups, 4)
+            first.start("start", "--kubernetes", "--node-taints", CONTROL_PLANE)
+        host.weigh(host.cgroups(self.cluster.work), 4)
+        for cluster in self.clusters:
+            cluster.until("the API serves", lambda: cluster.kubectl("get", "--raw=/readyz"))
+            for _ in range(2):
+                line = cluster.invite("--worker")
+                cluster.boot(is_worker=True).start("join", line, "--worker")
+        for cluster in self.clusters:
+            cluster.log_in()
+            cluster.until("all Nodes are ready", lambda: cluster.are_nodes_ready(since=0))
+            cluster.await_images(self.wanted["images"])
 
     def test(self):
         """The conformance tests pass"""
-        work, folder, focus = self.cluster.work, self.report.folder, self.wanted["focus"]
-        (work / "kubeconfig").write_text(self.cluster.quorate("kubeconfig"))
-        command = [work / "ginkgo", f"--procs={PROCESSES}", "--label-filter=Conformance"]
-        command += [f"--focus={pattern}" for pattern in focus]
-        command += ["--timeout=3h", "--no-color", "--silence-skips", "-v", f"--output-dir={work}"]
-        command += ["--json-report=ginkgo.json", work / "e2e.test", "--"]
-        command += [f"--kubeconfig={work}/kubeconfig", f"--kubectl-path={work}/programs/kubectl"]
-        command += ["--disable-log-dump"]
-        environment = {"HOME": work, "PATH": f"{work}/programs:{host.SYSTEM_PATH}", "GOGC": "400"}
-        with (folder / "e2e.log").open("w") as log:
-            done = subprocess.run(command, env=environment, stdout=log, stderr=log)
-        (suite,) = json.loads((work / "ginkgo.json").read_text())
-        found = outcomes(suite)
-        with (folder / "tests.log").open("w") as log:
+        shards = zip(self.clusters, self.wanted["shards"])
+        runs = [self.start_ginkgo(cluster, *shard) for cluster, shard in shards]
+        statuses = [process.wait() for process, _ in runs]
+        suites = [json.loads(result.read_text())[0] for _, result in runs]
+        found = {name: outcome for suite in suites for name, outcome in outcomes(suite).items()}
+        with (self.report.folder / "tests.log").open("w") as log:
             for name, (state, seconds, message) in sorted(found.items()):
                 print(f"{state} {seconds:4.0f} s  {name}  {message}", file=log)
-        count = suite["PreRunStats"]["SpecsThatWillRun"] if focus else self.wanted["count"]
+        selected = sum(suite["PreRunStats"]["SpecsThatWillRun"] for suite in suites)
+        count = selected if self.wanted["focus"] else self.wanted["count"]
         passed = sum(state == "passed" for state, *_ in found.values())
         self.report.figures |= {"tests": count, "passed": passed}
         if count == 0:
             raise HarnessError("--focus selects no test")
-        require(passed == count, f"{passed} of {count} have passed: see tests.log and e2e.log")
-        require(done.returncode == 0, "the suite has failed outside its tests: see e2e.log")
+        require(passed == count, f"{passed} of {count} have passed: see tests.log")
+        require(not any(statuses), "the suite has failed outside its tests: see e2e-*.log")
+
+    def check_status(self):
+        """`status` names no problem afterwards"""
+        for cluster in self.clusters:
+            cluster.until("all programs are well", cluster.are_programs_well, pause=2)
+
+    def start_ginkgo(self, cluster, labels, processes):
+        """Returns the process, and the file that it will write its results to."""
+        work, name = cluster.work, f"e2e-{cluster.members[0].name}"
+        home = work / name
+        home.mkdir()
+        (home / "kubeconfig").write_text(cluster.quorate("kubeconfig"))
+        command = [work / "ginkgo", f"--procs={processes}", f"--label-filter={labels}"]
+        command += [f"--focus={pattern}" for pattern in self.wanted["focus"]]
+        command += ["--timeout=3h", "--no-color", "--silence-skips", "-v", f"--output-dir={home}"]
+        command += ["--json-report=results.json", work / "e2e.test", "--", "--disable-log-dump"]
+        command += [f"--kubeconfig={home}/kubeconfig", f"--kubectl-path={work}/programs/kubectl"]
+        environment = {"HOME": home, "PATH": f"{work}/programs:{host.SYSTEM_PATH}", "GOGC": "400"}
+        with (self.report.folder / f"{name}.log").open("w") as log:
+            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+        return process, home / "results.json"

@@ -59,6 +59,8 @@ def arguments():
     add("--conformance", action="store_true", help="run upstream's tests instead of faults")
     add("--focus", action="append", default=[], metavar="REGEX",
         help="run only the conformance tests whose names match; may be repeated")
+    add("--split", action="store_true",
+        help="save time: two further clusters run the serial conformance tests")
     add("--images", choices=["stand-ins", "real"], default="stand-ins",
         help="the images of --addons and --conformance [default: %(default)s]")
     add("--cache", type=path, metavar="DIR",
@@ -142,8 +144,8 @@ def main(typed):
     if with_images:
         host.BUILD_TOOLS |= with_images.needs(typed)
     obstacles = host.obstacles(typed.programs, typed.build)
-    if typed.focus and not typed.conformance:
-        obstacles.append("--focus needs --conformance")
+    if (typed.focus or typed.split) and not typed.conformance:
+        obstacles.append("--focus and --split need --conformance")
     if typed.report.exists():
         obstacles.append(f"{typed.report} exists: name a new folder")
     if obstacles:

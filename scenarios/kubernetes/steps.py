@@ -19,8 +19,6 @@ JOBS = "/apis/batch/v1/namespaces/default/jobs"
 SHARDS = 3
 # Where the shards of the soak write, on each machine.
 SOAK_REPORTS = "/var/lib/soak"
-# The socket of the node's own containerd.
-CONTAINERD = "/run/quorate-containerd/containerd.sock"
 
 
 class Scenario:
