@@ -52,9 +52,11 @@ def write(upstream, folders, folder):
     busybox = {f"bin/{name}": "busybox" for name in applets} | of_host("busybox")
     busybox |= {"tmp": None, "root": None, "usr/bin": "../bin", "etc/group": b"root:x:0:\n"}
     busybox["etc/passwd"] = b"root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n"
-    # The shell of Debian's BusyBox drops variables such as `data-1`, and prefers its own `nc`.
-    bash = of_host("bash") | {"bin/sh": "bash"}
-    tools = bash | {"bin/nc": "nc.openbsd", "etc/nsswitch.conf": b"hosts: files dns\n"}
+    # The shell of Debian's BusyBox drops variables such as `data-1`, which tests read with `sh`.
+    # Another test expects that shell's own message from `/bin/sh`.
+    bash = of_host("bash", "sbin/sh"), {"Cmd": ["sh"], "Env": ["PATH=/sbin:/bin"]}
+    # That shell would also prefer its own `nc`, which lacks the flags that the tests use.
+    tools = {"bin/sh": "bash", "bin/nc": "nc.openbsd", "etc/nsswitch.conf": b"hosts: files dns\n"}
     for name in TOOLS:
         tools |= of_host(name)
     agnhost = built("agnhost") | sources("agnhost/porter/localhost.*")
@@ -65,7 +67,7 @@ def write(upstream, folders, folder):
     nautilus = sources("nautilus/html/*")
     recipes = {
         "agnhost": (busybox, tools, agnhost, entry | {"Cmd": ["pause"]}),
-        "busybox": (busybox, bash, {"Cmd": ["sh"]}),
+        "busybox": (busybox, *bash),
         "etcd": (of_host("etcd", "usr/local/bin/etcd"), {}),
         "httpd": (busybox, *web_server("usr/local/apache2/htdocs")),
         "jessie-dnsutils": (busybox, tools, {"Cmd": ["bash"]}),
