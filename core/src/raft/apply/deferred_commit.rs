@@ -26,6 +26,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// for all puts of this time. Under load the bound on held bytes comes first, and that bound limits
 /// what a restart has to apply again.
 const LONGEST: Duration = Duration::from_secs(30);
+/// How often a state that changes frees its caches.
+const CACHE_LIFE: Duration = Duration::from_secs(10);
 
 /// The open transaction of the state, which readers do not see yet.
 #[derive(Clone)]
@@ -66,8 +68,12 @@ impl DeferredCommit {
             weight: AtomicUsize::new(0),
         });
         let (held, seen) = watch::channel(0);
-        // The task ends when the last `DeferredCommit` is gone. It holds a weak reference, so it
-        // does not keep the state open.
+        // The tasks end when the last `DeferredCommit` is gone. They hold weak references, so they
+        // do not keep the state open.
+        drop(runtime::spawn(release_memory(
+            Arc::downgrade(&state),
+            seen.clone(),
+        )));
         drop(runtime::spawn(commit_later(
             Arc::downgrade(&state),
             worker.clone(),
@@ -189,6 +195,20 @@ impl Status {
             .fetch_max(state.revision().0, Ordering::SeqCst);
         let weight_before = self.weight.swap(state.held_weight(), Ordering::SeqCst);
         holding && (!was_holding || weight_before != state.held_weight())
+    }
+}
+
+/// The caches are sized for bursts. A slow stream of writes would fill them with unused data.
+async fn release_memory(state: std::sync::Weak<Mutex<State>>, mut held: watch::Receiver<u64>) {
+    let mut old = Revision(0);
+    while held.changed().await.is_ok() {
+        runtime::sleep(CACHE_LIFE).await;
+        // A busy state needs its caches.
+        if let Some(state) = state.upgrade()
+            && let Some(state) = state.try_lock()
+        {
+            state.release_memory(std::mem::replace(&mut old, state.revision()));
+        }
     }
 }
 

@@ -21,6 +21,8 @@ use crate::runtime::Instant;
 
 /// The most bytes of durable entries that stay in memory. Followers that keep up read them next.
 const TAIL_BYTES: usize = 4 << 20;
+/// The most appends whose durable entries stay. A busy log has large appends, and keeps more.
+const TAIL_APPENDS: Sequence = 512;
 
 /// Numbers the appends. An index can recur after a truncation, but a sequence number cannot.
 type Sequence = u64;
@@ -412,9 +414,10 @@ impl Memory {
 
     /// Drops durable entries from memory beyond the bound, oldest first.
     fn trim(&mut self) {
-        while self.tail_bytes > crate::runtime::limit!("limit/log.tail-bytes", TAIL_BYTES)
-            && let Some(oldest) = self.tail.first_entry()
-            && oldest.get().0 <= self.durable
+        let most = crate::runtime::limit!("limit/log.tail-bytes", TAIL_BYTES);
+        while let Some(oldest) = self.tail.first_entry()
+            && let Some(age) = self.durable.checked_sub(oldest.get().0)
+            && (self.tail_bytes > most || age >= TAIL_APPENDS)
         {
             self.tail_bytes -= oldest.remove().1.payload.weight();
         }

@@ -24,6 +24,9 @@ use crate::runtime::{limit, watch};
 /// The keys and values that the feed keeps, in bytes.
 const MOST_BYTES: usize = 8 << 20;
 
+/// The same for changes that are no longer new.
+const OLD_BYTES: usize = 256 << 10;
+
 /// The changes of leases that the feed keeps.
 const MOST_LEASE_CHANGES: usize = 4096;
 
@@ -175,6 +178,11 @@ impl FeedWriter {
         let _ = self.head.send(revision);
     }
 
+    /// Drops the changes up to `revision`, except the last [`OLD_BYTES`].
+    pub(super) fn release(&self, revision: Revision) {
+        self.buffer.recent.lock().trim(OLD_BYTES, revision);
+    }
+
     /// Restarts the feed after `revision`, after a snapshot has replaced the state.
     pub(super) fn restart(&self, revision: Revision, compacted: Revision) {
         let mut recent = self.buffer.recent.lock();
@@ -193,8 +201,13 @@ impl Recent {
     fn push(&mut self, change: RevisionEvents) {
         self.bytes += weight(&change);
         self.revisions.push_back(Arc::new(change));
-        while self.bytes > limit!("limit/feed.bytes", MOST_BYTES)
-            && let Some(oldest) = self.revisions.pop_front()
+        self.trim(limit!("limit/feed.bytes", MOST_BYTES), Revision(i64::MAX));
+    }
+
+    /// Drops the oldest changes beyond `bytes`, but none after `upto`.
+    fn trim(&mut self, bytes: usize, upto: Revision) {
+        while self.bytes > bytes
+            && let Some(oldest) = self.revisions.pop_front_if(|it| it.0 <= upto)
         {
             self.bytes -= weight(&oldest);
             self.complete_from = next(oldest.0);
@@ -373,6 +386,21 @@ mod tests {
         let changes = subscription.since(Revision(first), bytes)?;
         let revisions = changes.revisions.iter().map(|change| change.0.0);
         Some((revisions.collect(), changes.upto.0))
+    }
+
+    #[test]
+    fn only_old_changes_are_released() {
+        let writer = FeedWriter::new(Revision(4), Revision(0));
+        let subscription = writer.feed().subscribe();
+        publish(
+            &writer,
+            Vec::from_iter((5..8).map(|it| change(it, OLD_BYTES))),
+            true,
+            7,
+        );
+        writer.release(Revision(5));
+        assert_eq!(seen(&subscription, 5, usize::MAX), None);
+        assert_eq!(seen(&subscription, 6, usize::MAX), Some((vec![6, 7], 7)));
     }
 
     #[test]

@@ -221,6 +221,13 @@ impl State {
         self.feed.feed()
     }
 
+    /// Frees the unchanged pages of SQLite's cache, and most changes of the feed up to `old`.
+    pub fn release_memory(&self, old: Revision) {
+        self.feed.release(old);
+        // SQLite never fails at this.
+        let _ = self.connection.release_memory();
+    }
+
     /// Shows the users and their rights in `shared`, now and after each change.
     pub fn show_auth(&mut self, shared: SharedAuth) {
         shared.set(&self.auth);
