@@ -166,6 +166,7 @@ fn port_without_a_credential_closes_when_the_cluster_gets_kubernetes() {
         stream.read_exact(&mut status).unwrap();
         (String::from_utf8_lossy(&status[9..]).into_owned(), stream)
     };
+    let early = until(home, "add-node", "quorate join ");
     let (status, mut watch) = post("watch", r#"{"create_request":{"key":"YQ=="}}"#);
     assert_eq!(status, "200");
 
@@ -179,6 +180,14 @@ fn port_without_a_credential_closes_when_the_cluster_gets_kubernetes() {
     );
     assert_eq!(post("kv/put", r#"{"key":"YQ=="}"#).0, "403");
     watch.read_to_end(&mut Vec::new()).expect("the watch ends");
+
+    let join = early
+        .lines()
+        .find_map(|it| it.strip_prefix("quorate "))
+        .unwrap();
+    let join = format!("{join} --prepare --name m3 --data-dir m3 --listen-peer {other}");
+    let said = text(&quorate(home, &join).output().unwrap());
+    assert!(said.contains("run: quorate start --kubernetes"), "{said}");
 }
 
 #[test]

@@ -23,7 +23,13 @@ pub(crate) enum Command {
 pub(crate) fn run(command: Command) -> Result<(), Failure> {
     let (settings, line) = match command {
         Command::Start(it) => (it.file.complete(it.settings)?, None),
-        Command::Restore(it) => (it.file.complete(it.settings)?, None),
+        Command::Restore(mut it) => {
+            // The snapshot is that of a Kubernetes, so a plain store would show it at its port.
+            if it.secrets_key.is_some() || it.without_secrets {
+                it.settings.kubernetes.get_or_insert(true);
+            }
+            (it.file.complete(it.settings)?, None)
+        }
         Command::Join(it) => (it.file.complete(it.settings)?, Some(it.line.text()?)),
     };
     let is_implied = match line.as_deref().map(JoinLine::parse) {

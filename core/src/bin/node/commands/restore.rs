@@ -49,10 +49,10 @@ pub(crate) struct Arguments {
     revision: Option<i64>,
     /// The output of `quorate kubernetes secrets-key`. A snapshot with encrypted Secrets needs it.
     #[arg(long, value_name = "FILE")]
-    secrets_key: Option<PathBuf>,
+    pub(super) secrets_key: Option<PathBuf>,
     /// Leave the encrypted Secrets of Kubernetes out, because their key is lost.
     #[arg(long, conflicts_with = "secrets_key")]
-    without_secrets: bool,
+    pub(super) without_secrets: bool,
     #[command(flatten)]
     pub(super) file: ConfigFile,
     #[command(flatten)]

@@ -5,7 +5,7 @@ use crate::commands::admin::cluster::{Role, span};
 use crate::commands::join_line::LineSource;
 use crate::commands::next_steps::NextSteps;
 use crate::exit::{Context, Exit, Failure};
-use crate::kubernetes::{Checked, Joining, configure};
+use crate::kubernetes::{Checked, Joining, configure, has_kubernetes};
 use crate::machine::systemd::Systemd;
 use crate::machine::{fd_limit, file_modes, installed, log, own_address};
 use crate::print::{self, say};
@@ -144,7 +144,9 @@ pub(crate) fn start(arguments: StartArguments) -> Result<(), Failure> {
             data_dir.clone_from(&settings.data_dir);
             let (config, kubernetes) = configure(settings, None)?;
             run(config, kubernetes, arguments.prepare, async move |config| {
-                Node::start(config, beginning).await
+                Node::start(config, beginning)
+                    .await
+                    .map_err(|error| refusal(&error))
             })
         });
     if let Err(failure) = &outcome
@@ -167,6 +169,7 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
             .and_then(|_| own_address::find(&line.addresses)),
     };
     let settings = arguments.file.complete(arguments.settings)?;
+    let expects_store = line.kubernetes.is_none() && settings.kubernetes.is_none();
     let (mut config, kubernetes) = configure(settings, Some(joining))?;
     choose_address(&mut config.node, &line.addresses)?;
     if !line.addresses.iter().all(own_address::is_here) {
@@ -190,7 +193,7 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
         let directory = Directory::new(quorate::runtime::disk(), config.data_dir.clone());
         let before = directory.look(Beginning::Existing).ok().flatten();
         let joined = node::join(&config, line, role, wipe, arguments.timeout);
-        let identity = joined.await?;
+        let identity = joined.await.map_err(|error| refusal(&error))?;
         let (cluster, node) = (identity.cluster, identity.node);
         if before.is_some_and(|record| record.identity == identity) {
             say!(
@@ -199,7 +202,17 @@ pub(crate) fn join(arguments: JoinArguments) -> Result<(), Failure> {
         } else {
             say!("Joined cluster {cluster} as node {node}.");
         }
-        Node::start(config, Beginning::Existing).await
+        // The new member is a spare so far, so no quorum waits for it.
+        if expects_store && has_kubernetes(&config.data_dir) {
+            let command = installed::command();
+            let advice = format!(
+                "the cluster has got Kubernetes since this line was printed. To start this member, run: {command} start --kubernetes"
+            );
+            return Err(Failure::new(Exit::Usage, advice));
+        }
+        Node::start(config, Beginning::Existing)
+            .await
+            .map_err(|error| refusal(&error))
     })
 }
 
@@ -252,7 +265,7 @@ fn run<F>(
     begin: F,
 ) -> Result<(), Failure>
 where
-    F: AsyncFnOnce(NodeConfig) -> Result<Node, NodeError>,
+    F: AsyncFnOnce(NodeConfig) -> Result<Node, Failure>,
 {
     let is_read_by_people = config.log.format == LogFormat::Text && !installed::is_service();
     log::begin(config.log);
@@ -282,7 +295,7 @@ where
             Some(checked) => Some(checked.listen().await?),
             None => None,
         };
-        let mut node = begin(config.node).await.map_err(|error| refusal(&error))?;
+        let mut node = begin(config.node).await?;
         if let Err(error) = file_modes::restrict(&data_dir) {
             tracing::warn!(%error, "other users of this machine may be able to read files in the data directory");
         }

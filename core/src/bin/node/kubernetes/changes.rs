@@ -1,7 +1,6 @@
 //! Changes the machine with `ip`, `nft` and `ctr`. Every function blocks.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use quorate::kubernetes::Error::{self, NeedsOperator, Transient};
 use quorate::kubernetes::RUNTIME_SOCKET;
@@ -35,14 +34,10 @@ pub(super) struct Tools<'p>(pub(super) &'p Programs);
 impl Tools<'_> {
     /// Runs a program, and returns its output.
     pub(super) fn run(&self, name: &str, arguments: &[&str]) -> Result<String, Error> {
-        let file = self
+        let output = self
             .0
-            .search(name)
-            .ok_or_else(|| NeedsOperator(format!("{name} is missing")))?;
-        let output = Command::new(file)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output();
+            .command(name)
+            .and_then(|mut it| it.args(arguments).output());
         let output =
             output.map_err(|error| NeedsOperator(format!("{name} does not run: {error}")))?;
         if output.status.success() {

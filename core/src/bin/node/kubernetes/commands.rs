@@ -92,8 +92,8 @@ pub(crate) fn kubectl(arguments: &ToolArguments) -> Result<(), Failure> {
     }
     let programs = Programs::new(None, &directory)?;
     let linked = Some(directory.join(KUBECTL_LINK)).filter(|link| link.is_file());
-    let kubectl = linked.or_else(|| programs.search("kubectl"));
-    let kubectl = kubectl.ok_or_else(|| Failure::new(Exit::Failed, "kubectl is not in PATH"))?;
+    let kubectl = linked.map_or_else(|| programs.file("kubectl"), Ok);
+    let kubectl = kubectl.context(Exit::Failed, "looking for kubectl")?;
     trust::check(&kubectl)?;
     let mut command = Command::new(&kubectl);
     let error = command
@@ -109,8 +109,8 @@ pub(crate) fn ctr(arguments: &ToolArguments) -> Result<(), Failure> {
     if let Err(error) = std::os::unix::net::UnixStream::connect(RUNTIME_SOCKET) {
         return Err(format!("{error}. {advice}")).context(Exit::Unreachable, RUNTIME_SOCKET);
     }
-    let ctr = Programs::new(None, &arguments.target.data_dir.join(KUBERNETES))?.search("ctr");
-    let ctr = ctr.ok_or_else(|| Failure::new(Exit::Failed, "ctr is not in PATH"))?;
+    let ctr = Programs::new(None, &arguments.target.data_dir.join(KUBERNETES))?.file("ctr");
+    let ctr = ctr.context(Exit::Failed, "looking for ctr")?;
     let error = Command::new(&ctr)
         .args(CTR_TARGET)
         .args(&arguments.arguments)

@@ -48,7 +48,7 @@ impl Chain {
         let listing = serde_json::from_str(&tools.run("nft", &["--json", "list chains"])?);
         let listing: Listing =
             listing.map_err(|error| Error::Transient(format!("nft: {error}")))?;
-        let has = |tool: &str| tools.0.search(tool).is_some();
+        let has = |tool: &str| tools.0.file(tool).is_ok();
         let mut chains = Vec::new();
         for it in listing.nftables.into_iter().filter_map(|it| it.chain) {
             if it.hook == "forward"

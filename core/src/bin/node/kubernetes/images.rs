@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -193,6 +193,7 @@ impl Importer {
         let said = if let Some(name) = decompressor(file) {
             let (reader, writer) = io::pipe()?;
             let mut child = self
+                .programs
                 .command(name)?
                 .arg("-dc")
                 .arg(file)
@@ -251,7 +252,7 @@ impl Importer {
 
     /// Runs `ctr images`, and returns its output.
     fn ctr(&self, arguments: &[&str], input: Stdio) -> io::Result<String> {
-        let mut ctr = self.command("ctr")?;
+        let mut ctr = self.programs.command("ctr")?;
         ctr.args(CTR_TARGET).args(["--timeout", "1h", "images"]);
         let output = ctr.args(arguments).stdin(input).output()?;
         if output.status.success() {
@@ -261,12 +262,6 @@ impl Importer {
         Err(io::Error::other(
             said.trim().lines().next_back().unwrap_or("ctr was killed"),
         ))
-    }
-
-    fn command(&self, name: &str) -> io::Result<Command> {
-        let file = self.programs.search(name);
-        file.map(Command::new)
-            .ok_or_else(|| io::Error::other(format!("{name} is missing")))
     }
 }
 

@@ -333,7 +333,7 @@ impl Preflight {
     fn pods(&mut self) -> Pods {
         if !rustix::process::geteuid().is_root() {
             let way_out = match installed::is_service() {
-                true => "run `quoratectl start --kubernetes` as root",
+                true => "as root, run quoratectl start --kubernetes",
                 false => "run this command with sudo",
             };
             self.errors.push(format!("pods need root: {way_out}"));

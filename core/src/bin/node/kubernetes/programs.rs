@@ -141,11 +141,6 @@ impl Programs {
         trusted(files.find(|it| is_executable(it)).ok_or_else(missing)?)
     }
 
-    /// As [`Self::file`], for a program that a machine may lack.
-    pub(super) fn search(&self, name: &str) -> Option<PathBuf> {
-        self.file(name).ok()
-    }
-
     /// A command that runs this program without input.
     ///
     /// # Errors
