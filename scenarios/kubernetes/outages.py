@@ -77,10 +77,11 @@ class Outages(Scenario):
             return connects(machine.address, HOST_PORT) and machine.run("sh", "-ec", script)
 
         cluster.until("the ports respond", respond)
-        machine.run("nft", RELOAD)
-        began = time.monotonic()
-        cluster.until("the rules are back", respond, seconds=45)
-        self.report.figures["rules"] = time.monotonic() - began
+        for command in [RELOAD, "flush table ip kube-proxy"]:
+            machine.run("nft", command)
+            began, figures = time.monotonic(), self.report.figures
+            cluster.until("the rules are back", respond, seconds=45)
+            figures["rules"] = max(time.monotonic() - began, figures.get("rules", 0))
         cluster.call("DELETE", f"{APPS}/deployments/port")
 
     def move_address(self):

@@ -2,8 +2,8 @@
 //!
 //! A dead machine sends no reset, and a kubelet would wait for it until its Node counts as failed.
 //! So the balancer probes the servers, and cuts connections to one that fails. A slow server fails
-//! its probes too. So a connection stays while it carries bytes, unless the server's member is
-//! lost: it does not respond, or it has no leader. None is cut while no other server is ready.
+//! its probes too. So a connection stays while it carries bytes, unless the server's member has no
+//! leader: those bytes are only errors. None is cut while no other server is ready.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server is not ready after this many failed probes in a row.
 const FAILURES: u32 = 2;
-/// All connections to a server are cut when its member was lost in this many rounds in a row.
+/// All connections to a server are cut when its member has no leader in this many rounds in a row.
 const LOST_ROUNDS: u32 = 3;
 /// How long a connection to a server that is not ready may be idle. A Node fails after 16 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same after the first round in which its member was lost.
+/// The same if its member does not respond either.
 const LOST_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const MOST_CONNECTIONS: usize = 256;
 
@@ -36,8 +36,9 @@ const MOST_CONNECTIONS: usize = 256;
 #[derive(Clone, Copy, Debug)]
 struct Failures {
     probes: u32,
-    /// The rounds in which its member was lost too.
-    member: u32,
+    /// The rounds in which its member had no leader.
+    leaderless: u32,
+    last: Outcome,
 }
 
 /// The outcome of one round for one server.
@@ -45,7 +46,10 @@ struct Failures {
 enum Outcome {
     Ready,
     NotReady,
+    /// Not ready, and its member does not respond.
     Lost,
+    /// Not ready, and its member has no leader.
+    Leaderless,
 }
 
 /// The API servers of the cluster.
@@ -59,14 +63,21 @@ pub(super) struct Servers {
 impl Servers {
     /// Takes the results of a round of probes. A new server is not ready before its first success.
     fn update(&mut self, own: Option<SocketAddrV4>, round: &[(SocketAddrV4, Outcome)]) {
-        let counted = round.iter().map(|&(server, outcome)| {
-            let Failures { probes, member } = self.failures(server);
-            let (probes, member) = match outcome {
+        let counted = round.iter().map(|&(server, last)| {
+            let old = self.failures(server);
+            let (probes, leaderless) = match last {
                 Outcome::Ready => (0, 0),
-                Outcome::NotReady => (probes.saturating_add(1), 0),
-                Outcome::Lost => (probes.saturating_add(1), member.saturating_add(1)),
+                Outcome::NotReady | Outcome::Lost => (old.probes + 1, 0),
+                Outcome::Leaderless => (old.probes + 1, old.leaderless + 1),
             };
-            (server, Failures { probes, member })
+            (
+                server,
+                Failures {
+                    probes,
+                    leaderless,
+                    last,
+                },
+            )
         });
         let mut all: Vec<_> = counted.collect();
         all.sort_by_key(|(server, it)| (it.probes >= FAILURES, Some(*server) != own));
@@ -75,8 +86,12 @@ impl Servers {
 
     fn failures(&self, server: SocketAddrV4) -> Failures {
         let known = self.all.iter().find(|(known, _)| *known == server);
-        let (probes, member) = (FAILURES, LOST_ROUNDS);
-        known.map_or(Failures { probes, member }, |(_, failures)| *failures)
+        let unknown = Failures {
+            probes: FAILURES,
+            leaderless: LOST_ROUNDS,
+            last: Outcome::Lost,
+        };
+        known.map_or(unknown, |(_, failures)| *failures)
     }
 
     /// The best server that is ready.
@@ -93,10 +108,10 @@ impl Servers {
     /// Whether to cut a connection on which the server has sent nothing for the time `idle`.
     fn should_cut(&self, server: SocketAddrV4, idle: Duration) -> bool {
         let failures = self.failures(server);
-        let timeout = match failures.member {
-            0 => IDLE_TIMEOUT,
-            1..LOST_ROUNDS => LOST_IDLE_TIMEOUT,
-            _ => Duration::ZERO,
+        let timeout = match failures.last {
+            _ if failures.leaderless >= LOST_ROUNDS => Duration::ZERO,
+            Outcome::Lost => LOST_IDLE_TIMEOUT,
+            _ => IDLE_TIMEOUT,
         };
         let has_better = self.all.iter().any(|(_, it)| it.probes == 0);
         failures.probes >= FAILURES && has_better && idle >= timeout
@@ -137,19 +152,18 @@ async fn probe_server(
 ) -> (SocketAddrV4, Outcome) {
     let server = request.address;
     let has_failed = context.findings().servers.failures(server).probes > 0;
-    let is_lost = async {
-        has_failed
-            && status::ask(context, node)
-                .await
-                .ok()
-                .is_none_or(|it| it.lacks_leader)
+    let failure = async {
+        if !has_failed {
+            return Outcome::NotReady;
+        }
+        match status::ask(context, node).await {
+            Ok(report) if report.lacks_leader => Outcome::Leaderless,
+            Ok(_) => Outcome::NotReady,
+            Err(_) => Outcome::Lost,
+        }
     };
-    let outcome = match join(context.probe(request), is_lost).await {
-        (true, _) => Outcome::Ready,
-        (false, false) => Outcome::NotReady,
-        (false, true) => Outcome::Lost,
-    };
-    (server, outcome)
+    let (is_ready, failure) = join(context.probe(request), failure).await;
+    (server, if is_ready { Outcome::Ready } else { failure })
 }
 
 /// Accepts connections for ever.
@@ -192,7 +206,9 @@ async fn pass_on(context: &Context, client: Box<dyn Stream>) {
         tokio::select! {
             biased;
             _ = try_join(up, down) => {}
-            () = failed => tracing::info!(%server, "cut a connection to a failed API server"),
+            () = failed => {
+                tracing::info!(%server, idle = ?idle(), "cut a connection to a failed API server");
+            }
         }
         return;
     }
@@ -215,11 +231,11 @@ async fn copy(
 
 #[cfg(test)]
 mod tests {
-    use super::Outcome::{Lost, NotReady, Ready};
+    use super::Outcome::{Leaderless, Lost, NotReady, Ready};
     use super::*;
 
     #[test]
-    fn connections_are_cut_only_for_a_better_server_and_busy_ones_only_for_a_lost_member() {
+    fn connections_are_cut_only_for_a_better_server_and_busy_ones_only_without_a_leader() {
         let [own, other] = ["10.0.0.1:6443", "10.0.0.2:6443"].map(|it| it.parse().unwrap());
         let mut servers = Servers::default();
         // The best server, and the idle seconds after which a connection to `own` is cut.
@@ -232,8 +248,11 @@ mod tests {
         assert_eq!(round(Ready, Ready), (Some(own), None));
         assert_eq!(round(NotReady, Ready), (Some(own), None));
         assert_eq!(round(NotReady, Ready), (Some(other), Some(10)));
-        for idle in [2, 2, 0] {
-            assert_eq!(round(Lost, Ready), (Some(other), Some(idle)));
+        for _ in 0..5 {
+            assert_eq!(round(Lost, Ready), (Some(other), Some(2)));
+        }
+        for idle in [10, 10, 0] {
+            assert_eq!(round(Leaderless, Ready), (Some(other), Some(idle)));
         }
         assert_eq!(round(Lost, NotReady), (Some(other), None));
     }

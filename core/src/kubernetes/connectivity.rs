@@ -64,6 +64,7 @@ fn judge(path: Path, from: &ProgramsReply, to: &ProgramsReply) -> Verdict {
         _ if local.successes >= CONFIRMED && local.failures == 0 => Verdict::Filtered,
         _ if local.failures < CONFIRMED => Verdict::Unknown,
         PathTarget::ApiServer | PathTarget::Kubelet if !local.refused => Verdict::Filtered,
+        PathTarget::Dns if !local.refused && to.node_ready => Verdict::Filtered,
         PathTarget::ApiAddress if to.api_ready => Verdict::Dead,
         _ if to.node_ready => Verdict::Dead,
         _ => Verdict::Unknown,
@@ -259,7 +260,7 @@ impl<'v> Connectivity<'v> {
         let policy = format!("{permanent} --policy=pods");
         let mut lines = Vec::from_iter(self.routes.iter().cloned());
         lines.extend([
-            format!("a firewall on {names} must accept TCP {tcp}, UDP {MEMBERLIST_PORT}, and all from and to {pods}. As root:"),
+            format!("a firewall on {names} must accept TCP {tcp}, UDP {MEMBERLIST_PORT}, and all from and to {pods}. Remove rules that deny these, and run one line as root:"),
             format!(
                 "  ufw allow {tcp}/tcp && ufw allow {MEMBERLIST_PORT}/udp && ufw allow from {pods} \
                  && ufw route allow from {pods} && ufw route allow to {pods}"

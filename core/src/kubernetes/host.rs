@@ -145,6 +145,8 @@ pub enum MachineChange {
     SetNetwork(Network),
     /// Sets exactly these routes on a machine without pods. Does nothing without root.
     SetRoutes(Vec<(Cidr, Ipv4Addr)>),
+    /// Deletes the table of kube-proxy. Fails if there is none.
+    RemoveServiceRules,
     /// Adds the lost rules for the `hostPort`s of running pods, with the CNI plugins of a folder.
     RestoreHostPorts(PathBuf),
     /// Checks that the machine can hold the API address, and directs it to this API server.

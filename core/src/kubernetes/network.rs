@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::api_address::{FLAG, Lease};
 use super::context::{Context, Seated, api_server};
 use super::host::{MachineChange, Network, Probe, Request};
-use crate::proto::join::{NetworkReport, PathReport};
+use crate::proto::join::{NetworkReport, PathReport, PathTarget};
 use crate::proto::store::Seat;
 use crate::runtime::{self, Instant};
 use crate::state::Cidr;
@@ -19,6 +19,8 @@ use crate::state::Cidr;
 /// The time between two rounds while the cluster does not change.
 const INTERVAL: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A damaged table may look whole. It is replaced once, when Services fail in this many rounds.
+const FAILED_ROUNDS: u32 = 3;
 const PROXY_METRICS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 10249);
 /// The metric that is 0 until kube-proxy has written its rules.
 const LAST_SYNC: &str = "kubeproxy_sync_proxy_rules_last_timestamp_seconds";
@@ -32,6 +34,8 @@ pub(super) struct NetworkState {
     pub(super) was_set: bool,
     /// A kube-proxy that started before this time has lost its rules.
     pub(super) rules_lost: Option<Instant>,
+    /// The rounds in which kube-proxy ran, but Services failed, since they last worked.
+    rounds_without_services: u32,
     /// Whether this machine has routes to pods, although it runs none.
     has_only_routes: bool,
     pub(super) paths: Vec<PathReport>,
@@ -98,6 +102,11 @@ async fn set_pod_network(context: &Context, network: &Network) {
         runtime::timeout(INTERVAL, has_lost_rules(context)).await,
         Ok(true)
     ) {
+        // A new kube-proxy keeps the chains that exist, also if they were flushed.
+        let _ = context
+            .host
+            .perform(MachineChange::RemoveServiceRules)
+            .await;
         context.findings().network.rules_lost = Some(began);
     }
     if let (Some(pods), Some(_)) = (&context.local.pods, network.own) {
@@ -112,7 +121,8 @@ async fn has_lost_rules(context: &Context) -> bool {
         let found = context.host.probe(Probe::ServiceRules).await;
         found.is_err_and(|error| error.kind() == ErrorKind::NotFound)
     };
-    if !are_missing().await {
+    let fail = do_services_fail(context);
+    if !fail && !are_missing().await {
         return false;
     }
     let metrics = context
@@ -121,8 +131,25 @@ async fn has_lost_rules(context: &Context) -> bool {
     let (_, metrics) = metrics.await.unwrap_or_default();
     let is_sync =
         |it: &str| it.starts_with(LAST_SYNC) && !it.contains("IPv6") && !it.ends_with(" 0");
-    // kube-proxy may have written them since the first probe.
-    String::from_utf8_lossy(&metrics).lines().any(is_sync) && are_missing().await
+    if !String::from_utf8_lossy(&metrics).lines().any(is_sync) {
+        return false;
+    }
+    context.findings().network.rounds_without_services += u32::from(fail);
+    let is_damaged = fail && context.findings().network.rounds_without_services == FAILED_ROUNDS;
+    // kube-proxy may have written the rules since the first probe.
+    is_damaged || are_missing().await
+}
+
+/// Whether this machine reaches an API server, but not through the Service `kubernetes`.
+fn do_services_fail(context: &Context) -> bool {
+    let mut findings = context.findings();
+    let mut paths = findings.network.paths.iter();
+    let fail =
+        paths.any(|it| it.target() == PathTarget::Service && !it.from_pod && it.failures > 1);
+    if !fail {
+        findings.network.rounds_without_services = 0;
+    }
+    fail && findings.servers.ready().is_some()
 }
 
 /// An API server calls webhooks in pods. In a cluster without pods the machine stays unchanged.

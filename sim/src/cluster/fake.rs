@@ -93,6 +93,7 @@ impl Fakes {
             // A kubelet starts the pods again.
             MachineChange::RemovePods => state.has_pods = has_kubelet,
             MachineChange::RemoveNetwork => state.network = None,
+            MachineChange::RemoveServiceRules => state.has_service_rules = false,
             MachineChange::ReleaseAddress(_) => state.address_turns = None,
             // Renewals are frequent, so they fail more rarely.
             MachineChange::HoldAddress(_) if !(fails && dice.is_multiple_of(64)) => {

@@ -15,6 +15,9 @@ pub(super) fn perform(programs: &Programs, change: &MachineChange) -> Result<(),
     match change {
         MachineChange::SetNetwork(network) => network::set(&tools, network),
         MachineChange::SetRoutes(routes) => network::set_only_routes(&tools, routes),
+        MachineChange::RemoveServiceRules => {
+            tools.run("nft", &["delete table ip kube-proxy"]).map(drop)
+        }
         MachineChange::RestoreHostPorts(plugins) => host_ports::restore(&tools, plugins),
         MachineChange::PrepareAddress(address, to) => api_address::prepare(&tools, *address, *to),
         MachineChange::HoldAddress(address) => api_address::hold(&tools, *address),
