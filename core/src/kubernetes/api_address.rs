@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::context::{Context, Seated};
 use super::error::Error;
-use super::host::{ADDRESS_LIFETIME, MachineChange};
+use super::host::{ADDRESS_LIFETIME, MachineChange, Program};
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::join::{AddressClaim, AddressGrant, ProgressResponse};
@@ -33,6 +33,9 @@ const LEASE: Duration = Duration::from_secs(2);
 const HOLDER_TIMEOUT: Duration = Duration::from_millis(900);
 /// A holder announces this many renewals at first, and then one in this many.
 const ANNOUNCEMENTS: u64 = 8;
+/// A move breaks all connections. So the address leaves a running server only after this many
+/// failed probes in a row.
+const SLOW_PROBES: u32 = 8;
 /// The pause of a member that has failed to add the address. Another member takes it meanwhile.
 const BACKOFF: Duration = Duration::from_secs(5);
 
@@ -112,11 +115,19 @@ async fn ask(context: &Context, claim: AddressClaim) -> Option<bool> {
     Some(runtime::timeout(TIMEOUT, call).await.ok()?.ok()?.granted)
 }
 
-/// The address, if this member should claim it. A slow holder keeps it while no server is ready.
+/// The address, if this member should claim it. A holder keeps it while no server is ready.
 fn wanted(context: &Context) -> Option<Ipv4Addr> {
     let findings = context.findings();
     let (servers, network) = (&findings.servers, &findings.network);
-    let is_best = servers.is_own_ready() || (network.held.is_some() && servers.ready().is_none());
+    let run = findings
+        .running
+        .seen
+        .get(&Program::ApiServer)
+        .and_then(|it| it.run);
+    let is_slow = run.is_some_and(|run| run.alive.is_some() && run.terminated.is_none())
+        && servers.own_failures() < SLOW_PROBES;
+    let keeps = is_slow || servers.ready().is_none();
+    let is_best = servers.is_own_ready() || (network.held.is_some() && keeps);
     network.prepared.filter(|_| is_best)
 }
 

@@ -101,8 +101,12 @@ impl Servers {
     }
 
     pub(super) fn is_own_ready(&self) -> bool {
-        self.own
-            .is_some_and(|own| self.failures(own).probes < FAILURES)
+        self.own_failures() < FAILURES
+    }
+
+    /// The failed probes in a row of this node's server.
+    pub(super) fn own_failures(&self) -> u32 {
+        self.own.map_or(u32::MAX, |own| self.failures(own).probes)
     }
 
     /// Whether to cut a connection on which the server has sent nothing for the time `idle`.

@@ -133,6 +133,10 @@ fn the_api_address_leaves_a_holder_that_is_cut_off_or_not_ready<E: Engine>() {
                 false => _ = cluster.set_slow(old, Program::ApiServer, true),
             }
             cluster.advance(secs(5));
+            if !is_cut_off {
+                assert_eq!(holders(cluster), [old], "a short delay moves the address");
+                cluster.advance(secs(6));
+            }
             let new = holders(cluster);
             assert!(new.len() == 1 && new != [old], "{new:?} after {old}");
             cluster.set_slow(old, Program::ApiServer, false);
