@@ -124,7 +124,8 @@ class Outages(Scenario):
                 connection.call("POST", f"{DEFAULT}/configmaps", {"metadata": {"name": name}})
             time.sleep(1)
         self.power_off([machine])
-        logs = [it for it in machine.path(DATA).glob("log.*") if b"damaged-entry" in it.read_bytes()]
+        logs = machine.path(DATA).glob("log.*")
+        logs = [it for it in logs if b"damaged-entry" in it.read_bytes()]
         if not logs:
             raise network.HarnessError("no file of the log has the entry")
         logs[0].write_bytes(logs[0].read_bytes().replace(b"damaged-entry", b"damaged-entrx"))

@@ -13,7 +13,7 @@ use crate::host::HostId;
 
 /// The `--api-address` of every simulated cluster.
 pub(super) const API_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
-/// A late grant or a new leader may let two machines renew the address in turns, but not this often.
+/// After a late grant two machines may renew the address in turns, but not this often.
 const MOST_TURNS: u32 = 6;
 
 impl Fakes {
