@@ -51,8 +51,31 @@ def serve_registry(files):
 class DropIns(Scenario):
     """Each setting is judged by its effect."""
 
+    flags = ["--node-labels=disk=ssd,row=7", "--node-taints=slow:PreferNoSchedule"]
+
     def steps(self):
-        return [self.start, self.import_images, self.refuse, self.extend, self.pull]
+        return [self.start, self.configure, self.import_images, self.refuse, self.extend, self.pull]
+
+    def configure(self):
+        """The Node has its labels and taints, and `kubernetes set` takes only good arguments"""
+        cluster, path = self.cluster, "/api/v1/nodes/m1"
+        cluster.log_in()
+        for wrong in ["coredns:-nonsense", "kubelet:--kube-reserved=nonsense=1"]:
+            command = f"! quorate kubernetes set --arg {wrong} 2>&1"
+            said = cluster.members[0].run("sh", "-c", command, seconds=300)
+            require("was undone" in said and "nonsense" in said, said)
+        cluster.quorate("kubernetes", "set", "--arg=kubelet:--provider-id=x://1", seconds=300)
+        cluster.call("DELETE", path)
+        self.restart()
+        wanted = {"disk", "row", "quorate/member", "node-role.kubernetes.io/control-plane"}
+
+        def labeled():
+            node = cluster.call("GET", path)
+            return wanted <= set(node["metadata"]["labels"]) and node["spec"]
+
+        spec = cluster.until("the new Node has its labels", labeled, pause=2)
+        taints = [taint["key"] for taint in spec.get("taints", [])]
+        require("slow" in taints and spec.get("providerID") == "x://1", str(spec))
 
     def import_images(self):
         """Archives are imported and pinned when they arrive, and a damaged one is named"""
