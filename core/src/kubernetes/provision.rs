@@ -156,6 +156,14 @@ pub(super) async fn propose(context: &Context, change: Change) -> Result<(), Err
         // Another change came first. The next round begins from the new state.
         Ok(Response::Rejected(rejection)) => Err(Error::transient(rejection)),
         Ok(_) => {
+            // A follower may get the leader's response before it has applied the entry.
+            if let Some(read_index) = context.node.replica().read_index()
+                && read_index.pass().await.is_err()
+            {
+                return Err(Error::transient(
+                    "the change is stored, but this node has lost its quorum since",
+                ));
+            }
             drop(context.node.newest_view());
             Ok(())
         }

@@ -128,9 +128,8 @@ pub(super) async fn change(kubernetes: &Kubernetes) -> Option<&'static str> {
         step: state.rollout.map_or(0, |it| it.step),
         undo: dice == 2,
     };
-    kubernetes
-        .configure(request)
-        .await
-        .ok()
-        .map(|_| "kubernetes-settings-changed")
+    let after = kubernetes.configure(request.clone()).await.ok()?.rollout;
+    let is_shown = request.undo || after.is_some_and(|it| it.step > request.step);
+    assert!(is_shown, "the response to a change has the state before it");
+    Some("kubernetes-settings-changed")
 }
