@@ -94,6 +94,10 @@ fn add_containerd(draft: &mut Draft<'_>, machine: &Pods) {
 required_plugins = ["io.containerd.grpc.v1.cri"]
 root = {root}
 state = "/run/quorate-containerd/state"
+# At its start containerd kills each container whose shim is silent, by default for 5 s.
+[timeouts]
+"io.containerd.timeout.shim.load" = "60s"
+"io.containerd.timeout.shim.cleanup" = "30s"
 [grpc]
 address = "{RUNTIME_SOCKET}"
 [plugins."io.containerd.grpc.v1.cri"]
