@@ -79,6 +79,8 @@ impl Plan {
         let mut plan = self.clone();
         if generation != self.generation {
             plan.launches.retain(|it, _| *it == Program::Containerd);
+            // Programs that do not run have accepted no settings.
+            plan.rollout_step = 0;
         }
         plan
     }

@@ -211,6 +211,11 @@ fn worker_runs_no_control_plane_and_routes_to_the_others() {
 fn no_program_goes_on_with_replaced_keys() {
     let (view, secrets) = cluster();
     let plan = plan(&view, WORKER, &ask_for_all(&view, WORKER, &secrets));
+    let plan = Plan {
+        rollout_step: 7,
+        ..plan
+    };
+    assert_eq!([1, 2].map(|it| plan.fallback(it).rollout_step), [7, 0]);
     assert_eq!(plan.fallback(1).launches.len(), 4);
     assert!(plan.fallback(2).launches.keys().eq([&Program::Containerd]));
 }
