@@ -268,7 +268,7 @@ fn every_command_about_members_keys_and_rights_passes_on_a_full_disk() {
     // A new command has to be typed above, or to be named here.
     let typed_too = "start join add-node leave status";
     let propose_nothing = "recover restore reset kubernetes kubectl ctr kubeconfig demo help";
-    let needs_kubernetes = "rotate-kubernetes-keys";
+    let needs_kubernetes = "rotate-kubernetes-keys enable disable";
     let known = [
         &lines.join(" "),
         typed_too,
