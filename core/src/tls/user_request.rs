@@ -91,7 +91,8 @@ impl UserRequest {
         parameters.use_authority_key_identifier_extension = true;
         Validity::starting(now, life.min(LIFE)).apply(&mut parameters);
         let issuer = Issuer::from_ca_cert_der(&authority.into(), key.pair())?;
-        // rcgen cannot write a list of groups. So its subject is replaced, and the rest signed anew.
+        // rcgen cannot write a list of groups. So its subject is replaced, and the rest signed
+        // anew.
         let (draft, subject) = (parameters.signed_by(&self.key, &issuer)?, self.subject());
         let [content, algorithm, _] = fields(draft.der())?[..] else {
             return Err(UNREADABLE);
