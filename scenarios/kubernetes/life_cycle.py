@@ -86,7 +86,7 @@ class LifeCycle(Outages):
         require(sum("--wrong" in log.read_text() for log in logs) == 1, "not one server has tried")
         cluster.quorate("kubernetes", "set", "--arg=kube-apiserver:--event-ttl=2h", seconds=300)
         for one in cluster.servers():
-            require("event-ttl=2h" in one.run("pgrep", "-a", "kube-apiserver"), "the flag is missing")
+            require("event-ttl=2h" in one.run("pgrep", "-a", "kube-apiserver"), "no new flag")
         self.settle()
 
     def leave(self):

@@ -16,7 +16,7 @@
 //! | `encryption.rs` | the key of the Secrets, from its creation to its use |
 //! | `signer.rs` | signs approved requests for client certificates |
 //! | `arguments.rs` | [`Argument`]: a further argument for a program |
-//! | `rollout.rs`, `change_tests.rs` | changes the settings, one member at a time; tests of changes |
+//! | `rollout.rs`, `change_tests.rs` | changes the settings, one member at a time; tests |
 //! | `progress.rs` | whether programs have followed a change; restarts of API servers in turn |
 //! | `credential.rs` | a program's key and certificate |
 //! | `provision.rs` | a task that obtains the seat, the secrets and the credentials |
