@@ -48,6 +48,8 @@ fn in_kubernetes<E: Engine>(story: fn(&mut Cluster<'_, E>)) {
     in_cluster::<E, _>(Seed::new(10), options, Keep::Last(60), |cluster| {
         assert_eq!(cluster.change(&MemberChange::Join), Outcome::Installed);
         cluster.heal();
+        // A program that has hung before its first probe is restarted only after three minutes.
+        let _ = cluster.converge(secs(180));
         settle(cluster);
         story(cluster);
     });
