@@ -1,5 +1,7 @@
 //! The supervisor of Kubernetes over fake programs.
 
+use std::time::Duration;
+
 use quorate::ids::NodeId;
 use quorate::kubernetes::host::Program;
 use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
@@ -31,7 +33,11 @@ over_both_engines![
 const WORKER: u16 = 4;
 
 fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
-    let settled = cluster.converge(secs(120));
+    settle_within(cluster, secs(120));
+}
+
+fn settle_within<E: Engine>(cluster: &mut Cluster<'_, E>, bound: Duration) {
+    let settled = cluster.converge(bound);
     settled.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));
     cluster.assert_sound();
 }
@@ -50,7 +56,8 @@ fn in_kubernetes<E: Engine>(story: fn(&mut Cluster<'_, E>)) {
         cluster.heal();
         // A program that has hung before its first probe is restarted only after three minutes.
         let _ = cluster.converge(secs(180));
-        settle(cluster);
+        // A program may have hung before its first probe. Its timeout is 180 s then.
+        settle_within(cluster, secs(240));
         story(cluster);
     });
 }
