@@ -1,7 +1,5 @@
 //! The supervisor of Kubernetes over fake programs.
 
-use std::time::Duration;
-
 use quorate::ids::NodeId;
 use quorate::kubernetes::host::Program;
 use quorate::proto::join::{CertifyRequest, KubernetesSecretsRequest};
@@ -33,11 +31,7 @@ over_both_engines![
 const WORKER: u16 = 4;
 
 fn settle<E: Engine>(cluster: &mut Cluster<'_, E>) {
-    settle_within(cluster, secs(120));
-}
-
-fn settle_within<E: Engine>(cluster: &mut Cluster<'_, E>, bound: Duration) {
-    let settled = cluster.converge(bound);
+    let settled = cluster.converge(secs(120));
     settled.unwrap_or_else(|reason| panic!("{reason}\n{}", cluster.describe()));
     cluster.assert_sound();
 }
@@ -56,8 +50,7 @@ fn in_kubernetes<E: Engine>(story: fn(&mut Cluster<'_, E>)) {
         cluster.heal();
         // A program that has hung before its first probe is restarted only after three minutes.
         let _ = cluster.converge(secs(180));
-        // A program may have hung before its first probe. Its timeout is 180 s then.
-        settle_within(cluster, secs(240));
+        settle(cluster);
         story(cluster);
     });
 }
