@@ -67,6 +67,7 @@ class Addons(Scenario):
             self.enforce_policy,
             self.refuse_manifest,
             self.lose_announcer,
+            self.rotate_keys,
             self.disable_all,
         ]
 
@@ -132,7 +133,13 @@ class Addons(Scenario):
         self.await_reach(3)
 
     def refuse_manifest(self):
-        """`status` has the message about a refused object; the next revision prunes"""
+        """Wrong addresses and objects are refused with their reasons; the next revision prunes"""
+        for line, reason in [
+            (f"kubernetes set --api-address {ADDRESS}", "range of the load balancer"),
+            ("enable load-balancer 192.0.2.1", "this machine's networks"),
+        ]:
+            said = self.cluster.servers()[0].run("sh", "-c", f"! quorate {line} 2>&1")
+            require(reason in said, f"{line}: {said}")
         try:
             self.enable_shop(SHOP + BROKEN)
             raise Failure("the command has succeeded")
@@ -156,6 +163,16 @@ class Addons(Scenario):
         self.power_on([victim])
         # Each start of a pod adds a line to its page.
         cluster.until("the page is back", lambda: any(it.count(name) > 1 for it in pages()))
+
+    def rotate_keys(self):
+        """After `rotate-kubernetes-keys` the Ingress still follows the pods"""
+        cluster = self.cluster
+        cluster.quorate("rotate-kubernetes-keys")
+        cluster.until("the API serves", lambda: cluster.log_in() or cluster.pods("shop"))
+        self.change("enable", "ingress")
+        self.enable_shop(SHOP.replace("hostname >>", "echo new >>"))
+        cluster.log_in()
+        cluster.until("new pods serve", lambda: sum("new" in it for it in pages()) == 3)
 
     def disable_all(self):
         """`disable` deletes the pods and keeps the volumes; a deleted claim frees its directory"""

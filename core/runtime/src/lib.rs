@@ -42,6 +42,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+pub use self::tokio::yield_now;
 pub use buggify::{is_observed, observe};
 pub use clock::{Instant, WallTime};
 pub use disk::{Access, Disk, File, Found, Lock, Open};

@@ -323,6 +323,12 @@ impl JobQueue for ThreadWorker {
     }
 }
 
+/// Lets the other tasks run, also those whose sockets have become ready. This works in every
+/// runtime: outside tokio the task only wakes itself.
+pub async fn yield_now() {
+    ::tokio::task::yield_now().await;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

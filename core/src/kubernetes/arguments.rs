@@ -9,7 +9,7 @@ pub(super) const ENCRYPTION: &str = "encryption-provider-config";
 
 /// The flags on which the node relies. A program would accept another value, and then lose its
 /// data, its identity or its probes.
-const RESERVED: [&str; 13] = [
+const RESERVED: [&str; 16] = [
     "advertise-address",
     "anonymous-auth",
     "authorization-config",
@@ -19,6 +19,9 @@ const RESERVED: [&str; 13] = [
     "etcd-servers",
     "hostname-override",
     "kubeconfig",
+    "leader-elect",
+    "leader-elect-resource-name",
+    "leader-elect-resource-namespace",
     "node-ip",
     "secure-port",
     "service-account-signing-key-file",

@@ -211,7 +211,7 @@ async fn pass_on(context: &Context, client: Box<dyn Stream>) {
             biased;
             _ = try_join(up, down) => {}
             () = failed => {
-                tracing::info!(%server, idle = ?idle(), "cut a connection to a failed API server");
+                tracing::info!(%server, idle_ms = idle().as_millis(), "cut a connection to a failed API server");
             }
         }
         return;

@@ -32,6 +32,7 @@
 //! | `api_address.rs` | the address that follows a ready control plane |
 //! | `pause_image.rs` | a task that checks that a pod could start |
 //! | `nodes.rs` | watches, drains and deletes Node objects |
+//! | `elections.rs` | whether a scheduler and a controller-manager are at work |
 //! | `addons` | manifests that the leader keeps applied |
 //! | `service.rs` | the calls of members and of the operator |
 //! | `status.rs` | the lines of `quorate status` |
@@ -48,6 +49,7 @@ mod control_plane;
 mod credential;
 mod decide;
 mod drop_ins;
+mod elections;
 mod encryption;
 mod error;
 pub mod host;
@@ -126,6 +128,7 @@ impl Kubernetes {
             Box::pin(async move { Some(status::gather(&*context?).await.json) })
         });
         let mut tasks = vec![
+            runtime::spawn(elections::run(shared())),
             runtime::spawn(addons::reconciler::run(shared())),
             runtime::spawn(rollout::run(shared())),
             runtime::spawn(rollout::add_names(shared())),

@@ -208,6 +208,15 @@ pub(super) async fn configure(
     request: ConfigureRequest,
 ) -> Result<ConfigureResponse, Error> {
     if let Some(rollout) = requested(&context.node.newest_view(), request).map_err(NeedsOperator)? {
+        let view = context.view();
+        let old = view.kubernetes.as_ref().and_then(|it| it.settings.as_ref());
+        if let (Some(old), Some(new), RolloutPhase::Forward) =
+            (old, &rollout.settings, rollout.phase())
+            && new.api_address != old.api_address
+            && let Ok(address) = new.api_address.parse()
+        {
+            super::addons::commands::check_outside_pools(context, address).await?;
+        }
         propose(context, Change::Rollout(rollout)).await?;
     }
     let view = context.node.newest_view();

@@ -98,7 +98,7 @@ pub(super) fn summarize(
     let kubernetes = view.kubernetes.clone().unwrap_or_default();
     let (mut versions, mut problems) = (BTreeSet::new(), Vec::new());
     let (mut servers, mut servers_ready, mut nodes, mut nodes_ready) = (0_u32, 0, 0_u32, 0);
-    let mut is_own_ready = false;
+    let (mut is_own_ready, mut is_idle) = (false, false);
     for (node, row) in &view.members {
         let seat = kubernetes.seats.iter().find(|seat| seat.node == node.0);
         let has_pods = seat.is_some_and(|seat| seat.kubelet_minor != 0);
@@ -117,6 +117,7 @@ pub(super) fn summarize(
                     && (reply.node_ready || !has_pods);
                 versions.insert(printable(&reply.version, 32));
                 for line in reply.troubles.iter().take(MOST_PROBLEMS) {
+                    is_idle |= !row.spare_only && line.starts_with(super::elections::PART);
                     note(line);
                 }
             }
@@ -128,7 +129,7 @@ pub(super) fn summarize(
     let network = Connectivity::of(view, me, replies);
     problems.extend(network.problems());
     let blocked_paths = network.blocked_paths();
-    let highly_available = servers_ready >= 2 && network.is_highly_available();
+    let highly_available = servers_ready >= 2 && !is_idle && network.is_highly_available();
     let keys_exposed = kubernetes.keys.is_some_and(|keys| keys.exposed);
     let versions = Vec::from_iter(versions);
     let mut lines = vec![format!(
@@ -165,7 +166,7 @@ pub(super) fn summarize(
     KubernetesStatusReply {
         text: lines.join("\n  "),
         json: json.to_string(),
-        ready: is_own_ready && servers_ready > 0 && network.is_ready(),
+        ready: is_own_ready && !is_idle && servers_ready > 0 && network.is_ready(),
         highly_available,
         blocked_paths,
         api_servers_ready: servers_ready,

@@ -63,7 +63,7 @@ async fn refill(allowance: Arc<Allowance>) {
     loop {
         exhausted.notified().await;
         while bytes.available_permits() < READ_BYTES as usize {
-            tokio::task::yield_now().await;
+            runtime::yield_now().await;
             bytes.add_permits(ROUND_BYTES.saturating_sub(bytes.available_permits()));
         }
     }
@@ -254,7 +254,7 @@ mod tests {
         let read = || counts.iter().map(|it| it.load(Ordering::Relaxed));
         for _ in 0..300 {
             let before: usize = read().sum();
-            tokio::task::yield_now().await;
+            runtime::yield_now().await;
             assert!(read().sum::<usize>() - before <= 2 * ROUND_BYTES);
         }
         assert!(read().all(|bytes| bytes > 0));

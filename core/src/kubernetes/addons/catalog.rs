@@ -92,7 +92,8 @@ pub(super) fn render(
 }
 
 /// Reads `ADDRESS`, `FIRST-LAST` or `ADDRESS/BITS`.
-fn read_range(text: &str) -> Option<RangeInclusive<Ipv4Addr>> {
+#[must_use]
+pub fn read_range(text: &str) -> Option<RangeInclusive<Ipv4Addr>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range = match text.parse::<Cidr>() {
         Ok(range) => range.addresses(),

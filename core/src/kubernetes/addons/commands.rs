@@ -2,12 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use sha2::{Digest as _, Sha256};
+use serde_json::Value;
 
-use super::catalog;
-use super::record::{OWNER_LABEL, REVISION_LABEL, Record, Reference};
+use super::record::{OWNER_LABEL, REVISION_LABEL, Record, Reference, hash};
+use super::{catalog, restart};
 use crate::kubernetes::context::{Context, Seated};
 use crate::kubernetes::error::Error::{self, NeedsOperator};
+use crate::kubernetes::nodes::get;
+use crate::kubernetes::purpose::Purpose;
 use crate::proto::admin::{AddonAction, AddonRequest};
 use crate::runtime;
 use crate::state::kubernetes::check_name;
@@ -47,6 +49,30 @@ pub(in crate::kubernetes) async fn perform(
     Ok(Vec::from_iter(lines).join("\n"))
 }
 
+/// Checks that the load balancer cannot give `address` to a Service.
+pub(in crate::kubernetes) async fn check_outside_pools(
+    context: &Context,
+    address: Ipv4Addr,
+) -> Result<(), Error> {
+    let pools = get::<Value>(
+        context,
+        Purpose::Admin,
+        "/apis/metallb.io/v1beta1/ipaddresspools",
+    );
+    let pools = pools.await?.unwrap_or_default();
+    let pools = pools["items"].as_array().into_iter().flatten();
+    let mut ranges = pools
+        .filter_map(|it| it["spec"]["addresses"].as_array())
+        .flatten()
+        .filter_map(Value::as_str);
+    match ranges.find(|it| catalog::read_range(it).is_some_and(|it| it.contains(&address))) {
+        Some(range) => Err(NeedsOperator(format!(
+            "{address} is in {range}, the range of the load balancer: choose another address"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn manifest(context: &Context, request: &AddonRequest) -> Result<String, Error> {
     if let Some(own) = &request.manifest {
         catalog::check_own(&request.name, own).map_err(NeedsOperator)?;
@@ -68,10 +94,7 @@ async fn enable(context: &Context, name: &str, manifest: String) -> Result<Vec<R
             "a cluster has at most {MOST_ADDONS} add-ons"
         )));
     }
-    let hash = Sha256::digest(&manifest)
-        .iter()
-        .fold(0, |hash, byte| hash << 8 | u64::from(*byte));
-    let revision = format!("{hash:016x}");
+    let revision = hash(manifest.as_bytes());
     // kubectl reads the YAML, so it means the same here as in `kubectl apply`.
     let line = format!(
         "label --local --overwrite --output=json {OWNER_LABEL}={name} {REVISION_LABEL}={revision}"
@@ -90,14 +113,17 @@ async fn enable(context: &Context, name: &str, manifest: String) -> Result<Vec<R
             )));
         }
     }
-    let mut record = own.pop().unwrap_or_default();
+    let mut record = own.pop().unwrap_or_else(|| Record {
+        name: name.to_owned(),
+        authority: restart::authority(context),
+        ..Record::default()
+    });
     let is_kept = |old: &Reference| objects.iter().any(|new| new.is(old));
     if !record.is_disabled() && !record.objects.iter().any(is_kept) {
         return Err(NeedsOperator(format!(
             "another add-on has the name {name}, and none of these objects: rename the file, or run `quorate disable {name}` first"
         )));
     }
-    name.clone_into(&mut record.name);
     let kept = record.revise(revision, objects);
     record.store(context, Some(&compressed)).await?;
     Ok(kept)

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::catalog::{LOAD_BALANCER, NETWORK_POLICY};
 use super::record::{Name, OWNER_LABEL, Phase, Record, Reference};
+use super::restart;
 use crate::kubernetes::context::{Context, Seated};
 use crate::kubernetes::error::Error;
 use crate::kubernetes::nodes::get;
@@ -225,6 +226,10 @@ async fn judge_all(context: &Context) -> Result<Vec<Health>, Error> {
     let mut all = Vec::new();
     for record in records {
         let (condition, detail) = match &record.phase {
+            _ if restart::is_due(&record, &restart::authority(context)) => (
+                Condition::Pending,
+                "its pods restart soon, because Kubernetes has new keys".to_owned(),
+            ),
             Phase::Pending => (
                 Condition::Pending,
                 "the change waits for the leader".to_owned(),

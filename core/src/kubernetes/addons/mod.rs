@@ -10,6 +10,7 @@
 //! | `record.rs` | the record, and how it is stored |
 //! | `commands.rs` | `enable` and `disable` |
 //! | `reconciler.rs` | a task that applies and prunes |
+//! | `restart.rs` | new pods after new keys |
 //! | `health.rs` | whether the objects work, for `status` |
 
 pub mod catalog;
@@ -17,5 +18,6 @@ pub(super) mod commands;
 pub(super) mod health;
 pub(super) mod reconciler;
 mod record;
+mod restart;
 
 pub use health::{Condition, Health};

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::record::{OWNER_LABEL, Phase, REVISION_LABEL, Record, Reference, delete};
+use super::restart;
 use crate::kubernetes::context::Context;
 use crate::kubernetes::error::Error::{self, NeedsOperator, Transient};
 use crate::kubernetes::nodes::get;
@@ -50,10 +51,13 @@ pub(in crate::kubernetes) async fn run(context: Arc<Context>) {
 
 async fn lead(context: &Context, resynced: &mut Instant) {
     let mut retries = BTreeMap::<String, Retry>::new();
+    // The CA under which all pods are known to have started.
+    let mut known = String::new();
     loop {
         runtime::sleep(INTERVAL).await;
         let resyncs = runtime::now() - *resynced >= RESYNC_INTERVAL;
-        let listed = match resyncs {
+        let authority = restart::authority(context);
+        let listed = match resyncs || known != authority {
             true => Record::all(context).await,
             false => Record::unsettled(context).await,
         };
@@ -61,9 +65,18 @@ async fn lead(context: &Context, resynced: &mut Instant) {
         let Ok(records) = listed else { continue };
         let has_failed = |it: &&Record| matches!(it.phase, Phase::Failed(_));
         retries.retain(|name, _| records.iter().filter(has_failed).any(|it| it.name == *name));
+        if !records.iter().any(|it| restart::is_due(it, &authority)) {
+            known.clone_from(&authority);
+        }
         for record in records {
+            if restart::is_due(&record, &authority) {
+                // After an error the add-on stays pending, and the next round tries again.
+                let _ = restart::perform(context, &record, &authority).await;
+                continue;
+            }
             let retry = retries.get(&record.name);
-            if retry.is_some_and(|it| runtime::now() < it.due) {
+            let rests = record.phase == Phase::Applied && !resyncs;
+            if rests || retry.is_some_and(|it| runtime::now() < it.due) {
                 continue;
             }
             let backoff = retry.map_or(INTERVAL, |it| RESYNC_INTERVAL.min(it.backoff * 2));

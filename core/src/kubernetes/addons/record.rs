@@ -8,6 +8,7 @@ use http::Method;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::kubernetes::context::Context;
 use crate::kubernetes::error::Error;
@@ -115,6 +116,8 @@ pub(super) struct Record {
     /// The objects of earlier revisions that are not pruned yet.
     pub(super) former: Vec<Reference>,
     pub(super) phase: Phase,
+    /// A hash of the CA under which the pods have started.
+    pub(super) authority: String,
     /// The resource version of the Secret. Empty if there is none yet.
     #[serde(skip)]
     pub(super) version: String,
@@ -246,6 +249,14 @@ impl Record {
         )
         .await
     }
+}
+
+/// A short hash that fits into a label.
+pub(super) fn hash(bytes: &[u8]) -> String {
+    let hash = Sha256::digest(bytes)
+        .iter()
+        .fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+    format!("{hash:016x}")
 }
 
 /// Deletes an object with what it owns, if it still has this resource version.

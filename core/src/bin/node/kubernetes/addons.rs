@@ -10,6 +10,7 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::commands::status;
+use super::network::{Assigned, addresses};
 use crate::commands::admin::client::{Client, call};
 use crate::commands::admin::cluster::Target;
 use crate::commands::admin::cluster::span;
@@ -41,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `quorate enable`
 #[derive(Debug, Args)]
 pub(crate) struct EnableArguments {
-    /// storage, metrics, ingress, load-balancer, network-policy, or a file.
+    /// One of storage, metrics, ingress, load-balancer, network-policy, or a file.
     #[arg(value_name = "ADDON", required_unless_present = "images")]
     addon: Option<String>,
     /// For load-balancer: free addresses of the machines' network, as FIRST-LAST or ADDRESS/BITS.
@@ -93,6 +94,24 @@ fn name_of(typed: &str) -> String {
     stem.unwrap_or(&file).to_owned()
 }
 
+/// Checks that a range is in a network of this machine. ARP reaches no further.
+fn check_on_link(typed: &str) -> Result<(), Failure> {
+    // The node words the error about a wrong form.
+    let Some(range) = catalog::read_range(typed) else {
+        return Ok(());
+    };
+    let has_it = |it: Assigned| {
+        it.address & it.mask < *range.start() && *range.end() < it.address | !it.mask
+    };
+    if addresses().any(has_it) {
+        return Ok(());
+    }
+    let message = format!(
+        "{typed} is not among the host addresses of this machine's networks. If a router sends them here, add --print, save the output as load-balancer.yaml, and enable that file"
+    );
+    Err(Failure::new(Exit::Usage, message))
+}
+
 /// `quorate enable`
 pub(crate) fn enable(arguments: &EnableArguments) -> Result<(), Failure> {
     let Some(typed) = &arguments.addon else {
@@ -104,6 +123,9 @@ pub(crate) fn enable(arguments: &EnableArguments) -> Result<(), Failure> {
             Exit::Usage,
             "enable one add-on at a time: only load-balancer has an argument",
         ));
+    }
+    if let Some(ranges) = arguments.range.as_ref().filter(|_| !arguments.print) {
+        ranges.split(',').try_for_each(check_on_link)?;
     }
     let names = catalog::BUILT_IN.map(|(name, _)| name);
     let manifest = match names.contains(&typed.as_str()) {
