@@ -48,7 +48,7 @@ pub(super) struct Running {
 
 impl Running {
     /// The process of a program, if it has the plan's settings and has passed a probe.
-    fn current(&self, program: Program) -> Option<Run> {
+    pub(super) fn current(&self, program: Program) -> Option<Run> {
         let (launch, run) = (
             self.plan.launches.get(&program)?,
             self.seen.get(&program)?.run?,

@@ -229,7 +229,7 @@ impl KubernetesService {
         provision::replace_keys(&self.context, keys.generation + 1).await?;
         Ok(Done {
             text: "Kubernetes has new keys, and each member restarts its programs. The key of the Secrets stays. Two things are left to do:\n\
-                   * restart each pod that uses the API, because its token and its ca.crt are void\n\
+                   * restart your pods that use the API, because their tokens are void. Built-in add-ons restart by themselves\n\
                    * replace each file from `quorate kubeconfig`"
                 .to_owned(),
         })

@@ -12,6 +12,7 @@ use super::addons::health::{Survey, survey};
 use super::connectivity::Connectivity;
 use super::context::{Context, OwnNode};
 use super::error::Error;
+use super::host::Program;
 use crate::ids::NodeId;
 use crate::membership::MemberView;
 use crate::proto::admin::KubernetesStatusReply;
@@ -39,13 +40,18 @@ impl Reporter {
 /// The state of this node's programs.
 pub(super) fn own(context: &Context) -> ProgramsReply {
     let lacks_leader = context.node.leader().is_none();
+    let view = context.view();
+    let keys = view.kubernetes.as_ref().and_then(|it| it.keys.as_ref());
     let findings = context.findings();
+    // The last probes may be those of a server that is being replaced.
+    let is_current = keys.is_some_and(|it| it.generation == findings.running.plan.generation)
+        && findings.running.current(Program::ApiServer).is_some();
     let problems = findings.problems.iter();
     ProgramsReply {
         version: context.local.version.clone(),
         network: Some(findings.network.report()),
         lacks_leader,
-        api_ready: findings.servers.is_own_ready(),
+        api_ready: is_current && findings.servers.is_own_ready(),
         node_ready: findings.own_node == OwnNode::Ready && findings.has_pause_image,
         troubles: problems.map(|(part, it)| format!("{part}: {it}")).collect(),
     }

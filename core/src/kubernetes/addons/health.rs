@@ -94,6 +94,8 @@ struct Metadata {
     namespace: Option<String>,
     #[serde(default)]
     generation: u64,
+    #[serde(default)]
+    uid: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -112,6 +114,24 @@ impl Live {
                 .namespace
                 .as_ref()
                 .is_none_or(|it| it == name.namespace())
+    }
+
+    fn entries(&self, field: &'static str) -> impl Iterator<Item = &Value> {
+        self.status[field].as_array().into_iter().flatten()
+    }
+
+    /// What a pod waits for, if its status says so.
+    fn obstacle(&self) -> Option<&str> {
+        let containers = self
+            .entries("initContainerStatuses")
+            .chain(self.entries("containerStatuses"));
+        let unscheduled = self
+            .entries("conditions")
+            .filter(|it| it["type"] == "PodScheduled");
+        let mut causes = containers
+            .map(|it| &it["state"]["waiting"])
+            .chain(unscheduled);
+        causes.find_map(|it| it["message"].as_str())
     }
 
     /// Why an object of this kind does not work.
@@ -292,19 +312,28 @@ async fn waiting_pod(context: &Context, workload: &Live) -> Option<String> {
         Vec::from_iter(labels.filter_map(|(key, it)| Some(format!("{key}%3D{}", it.as_str()?))));
     let (namespace, labels) = (workload.metadata.namespace.as_ref()?, labels.join(","));
     let path = format!("/api/v1/namespaces/{namespace}/pods?limit=50&labelSelector={labels}");
-    list(context, &path).await.ok()?.iter().find_map(|pod| {
-        let items = |field: &str| pod.status[field].as_array().into_iter().flatten();
-        let containers = items("initContainerStatuses").chain(items("containerStatuses"));
-        let unscheduled = items("conditions").filter(|it| it["type"] == "PodScheduled");
-        let mut causes = containers
-            .map(|it| &it["state"]["waiting"])
-            .chain(unscheduled);
-        Some(format!(
-            ". {}: {}",
-            pod.metadata.name,
-            causes.find_map(|it| it["message"].as_str())?
-        ))
-    })
+    let is_ready = |pod: &Live| {
+        pod.entries("conditions")
+            .any(|it| it["type"] == "Ready" && it["status"] == "True")
+    };
+    let pod = list(context, &path)
+        .await
+        .ok()?
+        .into_iter()
+        .find(|it| !is_ready(it))?;
+    let name = &pod.metadata.name;
+    if let Some(cause) = pod.obstacle() {
+        return Some(format!(". {name}: {cause}"));
+    }
+    // Only an event tells of a volume that is missing.
+    let own = format!("type%3DWarning,involvedObject.uid%3D{}", pod.metadata.uid);
+    let path = format!("/api/v1/namespaces/{namespace}/events?limit=20&fieldSelector={own}");
+    let events = runtime::timeout(TIMEOUT / 6, get::<Value>(context, Purpose::Admin, &path));
+    let events = events.await.ok()?.ok()??;
+    Some(format!(
+        ". {name}: {}",
+        events["items"].as_array()?.last()?["message"].as_str()?
+    ))
 }
 
 #[cfg(test)]

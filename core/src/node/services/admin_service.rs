@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tonic::Status;
 
 use crate::join::TokenId;
@@ -98,6 +99,12 @@ impl AdminService {
     async fn status(&self, _: StatusRequest) -> Result<StatusReply, Status> {
         let board = &self.node.status;
         match board.status().await {
+            // Advice about a lost quorum would lead a former member to `recover`.
+            Err(_) if self.node.wait_gone().now_or_never().is_some() => {
+                Err(Status::failed_precondition(
+                    "this node has left its cluster and stops: ask a member",
+                ))
+            }
             Err(error) => Ok(board.without_leader(error.message()).await),
             status => status,
         }

@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     say!("No node is left in {shown}.");
     if has_peers {
         say!(
-            "If its cluster goes on, run `{} remove-node NAME --force` on a member.",
+            "If its cluster still lists it, run `{} remove-node NAME --force` on a member.",
             installed::command()
         );
     }

@@ -71,7 +71,7 @@ fn absent(data_dir: &Path, error: &io::Error) -> Failure {
             let hint = match data_dir.join(IDENTITY).exists() {
                 true => "`journalctl -u quorate` says why the service does not run",
                 false => {
-                    "The directory holds no node. Is the volume mounted, and has this machine joined a cluster?"
+                    "The directory holds no node. This machine has not joined a cluster or has left it, or the volume is not mounted"
                 }
             };
             format!("no node runs on {directory}. {hint}")
