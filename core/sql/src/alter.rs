@@ -9,6 +9,7 @@ use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::{Batch, Connection, OptionalExtension as _};
 
 use crate::error::SqlError;
+use crate::heap;
 use crate::script::{begins_with, names, quoted};
 
 /// All that decides how the rows and keys of the table `?1` are stored.
@@ -69,7 +70,8 @@ impl<'a> AlterColumn<'a> {
         let find = "SELECT name, sql FROM main.sqlite_schema
             WHERE type = 'table' AND rootpage > 0 AND name = ?1 COLLATE NOCASE
             AND NOT EXISTS (SELECT 1 FROM temp.sqlite_schema WHERE tbl_name = ?1 COLLATE NOCASE)";
-        let found = connection.query_row(find, [&self.table], |row| row.try_into());
+        let found =
+            connection.query_row(find, [&self.table], |row| heap::granted(|| row.try_into()));
         let missing = || {
             refused(format!(
                 "no such table, or it has temporary parts: {}",
@@ -104,7 +106,7 @@ impl<'a> AlterColumn<'a> {
             ));
         }
         let check = format!("PRAGMA main.integrity_check({table})");
-        match connection.query_row(&check, [], |row| row.get::<_, String>(0))? {
+        match connection.query_row(&check, [], |row| heap::granted(|| row.get::<_, String>(0)))? {
             finding if finding == "ok" => Ok(()),
             finding => Err(SqlError::new("SQLITE_CONSTRAINT", finding)),
         }
@@ -146,5 +148,5 @@ fn created(name: &str, sql: &str) -> rusqlite::Result<(String, String)> {
     if let Some(mut create) = Batch::new(&empty, sql).next()? {
         create.raw_execute()?;
     }
-    empty.query_row(LAYOUT, [name], |row| row.try_into())
+    empty.query_row(LAYOUT, [name], |row| heap::granted(|| row.try_into()))
 }

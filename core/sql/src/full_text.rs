@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use rusqlite::Connection;
 use rusqlite::ffi::{self, Fts5Context, Fts5ExtensionApi};
 
-use crate::{interrupt, script};
+use crate::{heap, interrupt, script};
 
 const _: () = assert!(
     ffi::SQLITE_VERSION_NUMBER / 1000 == 3055,
@@ -104,7 +104,7 @@ pub(crate) fn refresh_for_check(connection: &Connection, sql: &str) {
         let all = "SELECT group_concat(format('SELECT 1 FROM main.\"%w\" WHERE rowid = 0', name), ';')
             FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0 AND sql NOT LIKE '%fts5vocab%'";
         // The check itself reports a table that cannot be opened.
-        let all = connection.query_row(all, [], |row| row.get::<_, String>(0));
+        let all = connection.query_row(all, [], |row| heap::granted(|| row.get::<_, String>(0)));
         let _ = all.and_then(|all| connection.execute_batch(&all));
     }
 }

@@ -177,7 +177,7 @@ fn patch<'a>(arguments: &[Argument<'a>], sql: &str) -> Option<Output<'a>> {
     }
     let values = [0, 1].map(|place| arguments[place].value());
     let read = |row: &rusqlite::Row<'_>| {
-        Ok(match row.get_ref(0)? {
+        Ok(match heap::granted(|| row.get_ref(0))? {
             ValueRef::Text(text) => Some(Output::Json(text.to_vec())),
             ValueRef::Blob(bytes) => Some(Output::Blob(bytes.to_vec())),
             _ => None,

@@ -46,6 +46,8 @@ pub(crate) struct Account {
     pub(crate) is_exceeded: bool,
     /// An address on the stack, from before the call of SQLite.
     stack: usize,
+    /// Set within [`granted`].
+    grants_all: bool,
 }
 
 impl Account {
@@ -113,6 +115,16 @@ pub(crate) fn uncounted<T>(job: impl FnOnce() -> T) -> T {
     job()
 }
 
+/// Runs `read`, which takes values or names from a statement and makes no step. Its allocations are
+/// counted but never refused, because rusqlite panics if SQLite cannot convert a text.
+pub(crate) fn granted<T>(read: impl FnOnce() -> T) -> T {
+    let set = |grants_all| CURRENT.set(CURRENT.get().map(|it| Account { grants_all, ..it }));
+    set(true);
+    let result = read();
+    set(false);
+    result
+}
+
 /// Whether SQLite may go deeper on the stack. If not, the thread's account is exceeded.
 pub(crate) fn has_stack() -> bool {
     let deep = CURRENT.get().filter(Account::is_too_deep);
@@ -156,6 +168,7 @@ unsafe fn replace(
     };
     let others = account.bytes - size(old);
     let is_refused = wanted > 0
+        && !account.grants_all
         && (others + i64::from(wanted) > HEAP_BYTES
             || account.is_too_deep()
             || interrupt::is_set());

@@ -7,7 +7,7 @@ use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::limits::Limit;
 use rusqlite::{Batch, Connection, Statement, StatementStatus};
 
-use crate::{interrupt, script};
+use crate::{heap, interrupt, script};
 
 /// The longest value or row, in bytes. A statement holds several copies of it in its heap.
 pub(crate) const VALUE_BYTES: i32 = 8 << 20;
@@ -67,7 +67,11 @@ fn operators(connection: &Connection, sql: &str) -> rusqlite::Result<i64> {
     let mut listing = listing.ok_or(rusqlite::Error::InvalidQuery)?;
     let (mut rows, mut count) = (listing.raw_query(), 0);
     while let Some(row) = rows.next()? {
-        count += i64::from(row.get_ref(1)?.as_str().is_ok_and(is_operator));
+        count += i64::from(
+            heap::granted(|| row.get_ref(1))?
+                .as_str()
+                .is_ok_and(is_operator),
+        );
     }
     Ok(count)
 }

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 use rusqlite::Connection;
 
+use crate::heap;
+
 /// Each module, with the endings of the names of its tables.
 const MODULES: [(&str, &[&str]); 2] = [
     ("fts5", &["config", "content", "data", "docsize", "idx"]),
@@ -25,7 +27,9 @@ pub(crate) fn first_entangled(
         UNION ALL SELECT 0, lower(tbl_name), '' FROM temp.sqlite_schema WHERE type = 'trigger'"
     );
     let mut all = connection.prepare(&all)?;
-    let all = all.query_map([], |row| <(bool, String, String)>::try_from(row))?;
+    let all = all.query_map([], |row| {
+        heap::granted(|| <(bool, String, String)>::try_from(row))
+    })?;
     let (all, mut shadows) = (all.collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
     for (_, name, sql) in &all {
         let endings = MODULES
@@ -40,7 +44,7 @@ pub(crate) fn first_entangled(
             connection.pragma(Some(schema), "foreign_key_list", name.as_str(), |key| {
                 entangled.extend([
                     name.clone(),
-                    key.get::<_, String>("table")?.to_ascii_lowercase(),
+                    heap::granted(|| key.get::<_, String>("table"))?.to_ascii_lowercase(),
                 ]);
                 Ok(())
             })?;

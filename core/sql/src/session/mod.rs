@@ -448,9 +448,12 @@ impl Session {
     /// Whether the program of a statement locks the database itself for a write.
     fn writes_database(&self, sql: &str) -> Result<bool, SqlError> {
         let mut program = self.prepare(&self.connection, &format!("EXPLAIN {sql}"))?;
+        // The columns are address, opcode and operands.
         let locks = |row: &rusqlite::Row<'_>| {
-            let (database, writes): (i64, i64) = (row.get("p1")?, row.get("p2")?);
-            Ok(row.get_ref("opcode")? == "Transaction".into() && database == 0 && writes != 0)
+            let (database, writes): (i64, i64) = (row.get(2)?, row.get(3)?);
+            Ok(heap::granted(|| row.get_ref(1))? == "Transaction".into()
+                && database == 0
+                && writes != 0)
         };
         Ok(program.raw_query().map(locks).any(Ok)?)
     }

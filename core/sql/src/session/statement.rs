@@ -2,6 +2,7 @@
 
 use super::interrupted;
 use crate::error::SqlError;
+use crate::heap;
 use crate::hrana::{Column, Rows, Statement, Value, weight};
 use crate::interrupt;
 
@@ -25,8 +26,8 @@ pub(super) fn fetch(
         for column in 0..row.as_ref().column_count() {
             // A statement with `RETURNING` has made its changes by now.
             let is_fatal = !may_pause;
-            let value =
-                Value::of(row.get_ref(column)?).map_err(|error| SqlError { is_fatal, ..error })?;
+            let value = Value::of(heap::granted(|| row.get_ref(column))?)
+                .map_err(|error| SqlError { is_fatal, ..error })?;
             take(room, value.weight())?;
             values.push(value);
         }
@@ -57,7 +58,7 @@ pub(super) fn columns(
     room: &mut usize,
 ) -> Result<Vec<Column>, SqlError> {
     let mut all = Vec::new();
-    for column in statement.columns() {
+    for column in heap::granted(|| statement.columns()) {
         let decltype = column.decl_type();
         take(room, weight(column.name()) + decltype.map_or(0, weight))?;
         all.push(Column {

@@ -37,6 +37,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     // SAFETY: no other thread exists yet.
     unsafe { quorate::sql::bound_sessions() };
+    machine::panics::thin_out();
     let cli = match Cli::read() {
         Ok(cli) => cli,
         Err(failure) => return exit::report("quorate", Err(failure)),
