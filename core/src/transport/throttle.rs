@@ -20,6 +20,9 @@ const ROUND_BYTES: usize = 16 << 10;
 const READ_BYTES: u32 = 8 << 10;
 /// A read counts as at least so many bytes.
 const LEAST_BYTES: usize = 256;
+/// Until a connection was sent so many bytes, each read counts as a full one. It may complete the
+/// first message of TLS, whose response takes a signature of several milliseconds.
+const HANDSHAKE_BYTES: usize = 512;
 
 /// A listener whose connections share one allowance of bytes.
 pub struct Throttled {
@@ -89,6 +92,7 @@ impl Listener for Throttled {
                 stream,
                 rounds,
                 first: None,
+                written: 0,
                 queued: None,
             });
             Ok((stream, peer))
@@ -105,10 +109,16 @@ struct ThrottledStream {
     rounds: Arc<Rounds>,
     /// A byte that was read ahead. Only a connection that has one queues, so idle ones stay asleep.
     first: Option<u8>,
+    written: usize,
     queued: Option<BoxFuture<'static, ()>>,
 }
 
 impl ThrottledStream {
+    fn note_written(&mut self, count: usize) -> usize {
+        self.written = self.written.saturating_add(count);
+        count
+    }
+
     /// Takes [`READ_BYTES`] from the allowance.
     fn poll_take(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let allowance = &self.rounds.allowance;
@@ -160,7 +170,11 @@ impl AsyncRead for ThrottledStream {
         };
         let read = part.filled().len();
         buffer.advance(read);
-        let spent = if read > 0 { read.max(LEAST_BYTES) } else { 0 };
+        let spent = match read {
+            0 => 0,
+            _ if self.written < HANDSHAKE_BYTES => READ_BYTES as usize,
+            _ => read.max(LEAST_BYTES),
+        };
         let bytes = &self.rounds.allowance.bytes;
         bytes.add_permits(READ_BYTES as usize - spent);
         bytes.forget_permits(bytes.available_permits().saturating_sub(ROUND_BYTES));
@@ -177,7 +191,8 @@ impl AsyncWrite for ThrottledStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
+        outcome.map_ok(|count| self.note_written(count))
     }
 
     fn poll_write_vectored(
@@ -185,7 +200,8 @@ impl AsyncWrite for ThrottledStream {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let outcome = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        outcome.map_ok(|count| self.note_written(count))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -210,6 +226,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn round_has_two_handshakes() {
+        let rounds = Rounds::start();
+        let served = (0..100).filter_map(|_| {
+            let stream = Box::new(join(repeat(0), sink()));
+            let mut stream = ThrottledStream {
+                stream,
+                rounds: Arc::clone(&rounds),
+                first: None,
+                written: 0,
+                queued: None,
+            };
+            futures_util::FutureExt::now_or_never(stream.read_u8())
+        });
+        assert_eq!(served.count(), 2);
+    }
+
+    #[tokio::test]
     async fn every_byte_arrives_in_order() {
         let (rounds, sent) = (
             Rounds::start(),
@@ -221,6 +254,7 @@ mod tests {
                 stream,
                 rounds: Arc::clone(&rounds),
                 first: None,
+                written: 0,
                 queued: None,
             };
             let mut received = Vec::new();
@@ -242,6 +276,7 @@ mod tests {
                 stream,
                 rounds: Arc::clone(&rounds),
                 first: None,
+                written: 0,
                 queued: None,
             };
             runtime::spawn_detached(Box::pin(async move {
