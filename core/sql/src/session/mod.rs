@@ -10,12 +10,14 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `hooks.rs` | the callback of SQLite's authorizer |
+//! | `schema.rs` | the bound on the schema, and its reload |
 //! | `statement.rs` | arguments and rows |
 //! | `rewrites.rs` | `VACUUM` and `ALTER COLUMN` |
 //! | `transaction_ids.rs` | the outcomes of transactions with an id |
 
 mod hooks;
 mod rewrites;
+mod schema;
 mod statement;
 mod transaction_ids;
 
@@ -35,7 +37,7 @@ use crate::heap::{self, Account};
 use crate::hrana::{Description, Parameter, Rows, Statement};
 use crate::interrupt::{self, Interrupt, Interrupter};
 use crate::limits::Limits;
-use crate::overlay::{Handle, Overlay};
+use crate::overlay::Overlay;
 use crate::pages::{Layer, Pages, Stack};
 use crate::portable::{Carrier, Portable};
 use crate::scratch::Share;
@@ -53,12 +55,6 @@ const STEPS_PER_REPORT: u16 = 1000;
 const KEPT_BYTES: i64 = 6 << 20;
 /// The same for the one writer of a database. FTS5 gathers a MiB for each table until the commit.
 const WRITER_BYTES: i64 = 32 << 20;
-/// The same for a new session. It is lower, so that every session has room beside the schema.
-const SCHEMA_BYTES: i64 = 4 << 20;
-
-/// A step that loads the schema or the statistics counts as this many bytes of the schema.
-const STEP_BYTES: u64 = 4;
-
 /// The most arguments of a function. One of JSON reads its whole document for each of them.
 const ARGUMENTS: i32 = 250;
 
@@ -135,34 +131,6 @@ impl Session {
         session.cookie.set(Some(session.stored_cookie()?));
         session.end()?;
         Ok(session)
-    }
-
-    /// What it costs a new session to load the schema and the statistics of `pages`, in bytes.
-    fn weight(pages: Arc<dyn Pages>) -> Result<i64, SqlError> {
-        let steps = 2 * SCHEMA_BYTES as u64 / STEP_BYTES;
-        let limits = Limits {
-            steps,
-            ..Limits::default()
-        };
-        let new = match Self::open(pages, limits) {
-            Err(error) if error.code == "SQLITE_INTERRUPT" => return Ok(i64::MAX),
-            new => new?,
-        };
-        let steps = new.hooks.steps.load(Ordering::Relaxed) * STEP_BYTES;
-        Ok(new.heap.get().bytes.max(steps.cast_signed()))
-    }
-
-    /// Refuses pages that new sessions could not load, unless the pages `before` them are worse.
-    pub(crate) fn check_schema(
-        pages: Arc<dyn Pages>,
-        before: Option<Arc<dyn Pages>>,
-    ) -> Result<(), SqlError> {
-        let weight = Self::weight(pages)?;
-        if weight > SCHEMA_BYTES && weight > before.map_or(Ok(0), Self::weight)? {
-            let why = "the schema or its statistics are too large";
-            return Err(SqlError::fatal("SQLITE_NOMEM", why));
-        }
-        Ok(())
     }
 
     fn configure(&mut self, steps: u64) -> rusqlite::Result<()> {
@@ -415,34 +383,6 @@ impl Session {
                 "this transaction may only read",
             )),
         }
-    }
-
-    /// Loads the schema of a new base, without taking a snapshot. SQLite does not notice for every
-    /// statement that its schema is old, and its version in memory may never have been committed.
-    fn follow_schema(&self) -> Result<(), SqlError> {
-        if self.has_snapshot() {
-            return Ok(());
-        }
-        let cookie = self.stored_cookie()?;
-        match self.cookie.replace(Some(cookie)) {
-            known if known == Some(cookie) => Ok(()),
-            _ if self.is_autocommit() => self.own(|own| {
-                own.execute_batch("PRAGMA writable_schema = RESET")?;
-                read_schema(own)
-            }),
-            // The savepoint makes temporary tables of FTS5 write what they have gathered.
-            _ => self.own(|own| {
-                own.execute_batch("SAVEPOINT reset; RELEASE reset; PRAGMA writable_schema = RESET")
-            }),
-        }
-    }
-
-    fn stored_cookie(&self) -> Result<[u8; 4], SqlError> {
-        let mut cookie = [0; 4];
-        self.vfs
-            .overlay()
-            .read(Handle::Database, SCHEMA_COOKIE, &mut cookie)?;
-        Ok(cookie)
     }
 
     /// Whether the program of a statement locks the database itself for a write.
