@@ -66,6 +66,21 @@ impl Counters {
         Ok(counters)
     }
 
+    /// Checks that the database `file` alone is not newer than these counters.
+    ///
+    /// SQLite's recovery cuts the write-ahead log at a damaged frame. If a checkpoint has copied
+    /// later frames, the remaining old pages cover a newer file, and each page is valid.
+    pub(super) fn check_not_behind(&self, file: &Connection) -> Result<(), StateError> {
+        let age = |it: &Self| (it.points, it.log_id.map(|id| id.index));
+        // After a crash during a checkpoint the file alone may be unreadable.
+        match Self::read(file) {
+            Ok(copied) if age(&copied) > age(self) => Err(StateError::Damaged(
+                "its write-ahead log ends before its last checkpoint".to_owned(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     fn checksum(&self) -> u32 {
         let (term, index) = self.log_id.map_or((-1, -1), |id| {
             (id.term.cast_signed(), id.index.cast_signed())

@@ -159,8 +159,11 @@ impl State {
     /// Opens the state database, and creates an empty one if `mode` allows that.
     pub fn open(databases: &Databases, mode: OpenMode) -> Result<Self, StateError> {
         let connection = databases.writer(&LAYOUT, Synchronous::Normal, mode)?;
-        install::drop_staged(&connection)?;
         let counters = Counters::read(&connection)?;
+        if let Some(file) = databases.file_alone(&LAYOUT) {
+            counters.check_not_behind(&file)?;
+        }
+        install::drop_staged(&connection)?;
         databases.sql().reset();
         // The keys of a file with damaged pages of SQL can still be read.
         if let Err(error) = sql_space::check_count(&connection).map_err(StateError::from)

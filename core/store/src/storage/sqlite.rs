@@ -311,6 +311,20 @@ impl Databases {
         Ok(connection)
     }
 
+    /// Opens the database file without its write-ahead log, and without checks of its pages. Its
+    /// pages need not fit together. `None` if that fails, or damaged pages are accepted anyway.
+    pub(crate) fn file_alone(&self, layout: &Layout) -> Option<Connection> {
+        let path = self.path(layout.file).into_bytes();
+        let escaped = Vec::from_iter(path.iter().map(|byte| format!("%{byte:02x}"))).concat();
+        let uri = format!("file:{escaped}?immutable=1");
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
+        match self.vfs.as_deref() {
+            _ if self.damaged_pages == DamagedPages::Accept => None,
+            Some(vfs) => Connection::open_with_flags_and_vfs(uri, flags, vfs).ok(),
+            None => Connection::open_with_flags(uri, flags).ok(),
+        }
+    }
+
     /// Opens a connection that only reads. The writer must have opened the database before.
     pub fn reader(&self, layout: &Layout) -> Result<DatabaseConnection, DatabaseError> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;

@@ -2,7 +2,8 @@
 
 use quorate_base::proto::etcdserverpb::RangeRequest;
 use quorate_base::proto::store::{Command, Membership};
-use quorate_store::state::{self, Durability, StateError, Sweep, Total};
+use quorate_store::state::{self, Durability, State, StateError, Sweep, Total};
+use quorate_store::storage::sqlite::{Checkpointer, Databases, OpenMode};
 
 use super::driver::{Driver, compact, delete, log_id, put};
 
@@ -215,4 +216,20 @@ fn a_long_read_is_left_to_a_reader() {
         assert!(answer.is_none(), "{request:?}");
     }
     assert!(driver.state.is_holding());
+}
+
+#[test]
+fn log_that_ends_before_its_checkpoint_is_damage() {
+    let (mut driver, copy) = (Driver::new(), tempfile::tempdir().unwrap());
+    let place = driver.place();
+    let keep = |file| std::fs::copy(place.path(file), copy.path().join(file)).unwrap();
+    let open = || State::open(&Databases::new(copy.path(), None), OpenMode::MustExist).err();
+    driver.apply(put("a", "1"));
+    keep("state.db-wal");
+    driver.apply(put("b", "2"));
+    Checkpointer::new(&place, &state::LAYOUT).run().unwrap();
+    keep("state.db");
+    assert!(open().is_some_and(|error| error.is_damage()));
+    keep("state.db-wal");
+    assert!(open().is_none());
 }
