@@ -13,13 +13,11 @@
 //! | `schema.rs` | the bound on the schema, and its reload |
 //! | `statement.rs` | arguments and rows |
 //! | `rewrites.rs` | `VACUUM` and `ALTER COLUMN` |
-//! | `transaction_ids.rs` | the outcomes of transactions with an id |
 
 mod hooks;
 mod rewrites;
 mod schema;
 mod statement;
-mod transaction_ids;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -28,7 +26,7 @@ use std::sync::atomic::Ordering;
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::limits::Limit;
-use rusqlite::{Batch, Connection, OpenFlags};
+use rusqlite::{Batch, Connection, OpenFlags, OptionalExtension as _};
 
 use crate::alter::AlterColumn;
 use crate::connection::PausableConnection;
@@ -60,6 +58,15 @@ const ARGUMENTS: i32 = 250;
 
 /// Where the first page has the version of the schema.
 const SCHEMA_COOKIE: u64 = 40;
+
+/// Creates the table of transaction ids at their first use, and forgets those older than a day.
+const PREPARE_IDS: &str = "
+    CREATE TABLE IF NOT EXISTS _quorate_transactions (
+        id TEXT PRIMARY KEY, committed INTEGER NOT NULL, at INTEGER NOT NULL
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS _quorate_transactions_at ON _quorate_transactions (at);
+    DELETE FROM _quorate_transactions WHERE id IN
+        (SELECT id FROM _quorate_transactions WHERE at < unixepoch() - 86400 LIMIT 8)";
 
 /// What a transaction may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -454,6 +461,36 @@ impl Session {
                 is_explain: statement.is_explain() != 0,
                 is_readonly: statement.readonly(),
             })
+        })
+    }
+
+    /// Whether the transaction with this id has committed or was given up. `None` if neither.
+    ///
+    /// # Errors
+    /// When the base cannot be read. The error is fatal.
+    pub fn outcome(&mut self, id: &str) -> Result<Option<bool>, SqlError> {
+        self.own(|own| {
+            let table = "SELECT 1 FROM sqlite_schema WHERE name = '_quorate_transactions'";
+            if !own.prepare(table)?.exists([])? {
+                return Ok(None);
+            }
+            let sql = "SELECT committed FROM _quorate_transactions WHERE id = ?1";
+            own.query_row(sql, [id], |row| row.get(0)).optional()
+        })
+    }
+
+    /// Records the outcome of a transaction, before [`Self::end`]. The record is in the same layer
+    /// as the transaction, so both are committed or neither.
+    ///
+    /// # Errors
+    /// When the id has an outcome already. The error is fatal.
+    pub fn record(&mut self, id: &str, committed: bool) -> Result<(), SqlError> {
+        self.own(|own| {
+            let before = self.carrier.save(own);
+            own.execute_batch(PREPARE_IDS)?;
+            let sql = "INSERT INTO _quorate_transactions VALUES (?1, ?2, unixepoch())";
+            own.execute(sql, (id, committed))?;
+            self.carrier.restore(own, &before)
         })
     }
 
