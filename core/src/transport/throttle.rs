@@ -88,13 +88,7 @@ impl Listener for Throttled {
         Box::pin(async {
             let ((stream, peer), rounds) =
                 (self.listener.accept().await?, Arc::clone(&self.rounds));
-            let stream: Box<dyn Stream> = Box::new(ThrottledStream {
-                stream,
-                rounds,
-                first: None,
-                written: 0,
-                queued: None,
-            });
+            let stream: Box<dyn Stream> = Box::new(ThrottledStream::new(stream, rounds));
             Ok((stream, peer))
         })
     }
@@ -114,6 +108,16 @@ struct ThrottledStream {
 }
 
 impl ThrottledStream {
+    fn new(stream: Box<dyn Stream>, rounds: Arc<Rounds>) -> Self {
+        Self {
+            stream,
+            rounds,
+            first: None,
+            written: 0,
+            queued: None,
+        }
+    }
+
     fn note_written(&mut self, count: usize) -> usize {
         self.written = self.written.saturating_add(count);
         count
@@ -230,13 +234,7 @@ mod tests {
         let rounds = Rounds::start();
         let served = (0..100).filter_map(|_| {
             let stream = Box::new(join(repeat(0), sink()));
-            let mut stream = ThrottledStream {
-                stream,
-                rounds: Arc::clone(&rounds),
-                first: None,
-                written: 0,
-                queued: None,
-            };
+            let mut stream = ThrottledStream::new(stream, Arc::clone(&rounds));
             futures_util::FutureExt::now_or_never(stream.read_u8())
         });
         assert_eq!(served.count(), 2);
@@ -250,13 +248,7 @@ mod tests {
         );
         let readers = (0..8).map(|_| async {
             let stream = Box::new(join(io::Cursor::new(sent.clone()), sink()));
-            let mut stream = ThrottledStream {
-                stream,
-                rounds: Arc::clone(&rounds),
-                first: None,
-                written: 0,
-                queued: None,
-            };
+            let mut stream = ThrottledStream::new(stream, Arc::clone(&rounds));
             let mut received = Vec::new();
             stream.read_to_end(&mut received).await.unwrap();
             assert!(received == sent);
@@ -272,13 +264,7 @@ mod tests {
         );
         for number in 0..counts.len() {
             let (stream, counts) = (Box::new(join(repeat(0), sink())), Arc::clone(&counts));
-            let mut stream = ThrottledStream {
-                stream,
-                rounds: Arc::clone(&rounds),
-                first: None,
-                written: 0,
-                queued: None,
-            };
+            let mut stream = ThrottledStream::new(stream, Arc::clone(&rounds));
             runtime::spawn_detached(Box::pin(async move {
                 let mut buffer = vec![0; 1 << 16];
                 while let Ok(read) = stream.read(&mut buffer).await {
